@@ -411,8 +411,10 @@ class Journal(JournalBase):
         you handled. `stream` selects the events that were appended under that name. The iteration ends when this
         journal is closed.
 
-        New operations are found by polling. The errors are those of `read`. An error ends the iteration, so call
-        `follow` again to continue.
+        An append through this object wakes the iterator at once. Other appends are found by one poll that all of its
+        followers share, within about 10 ms while events keep arriving and about 100 ms otherwise.
+
+        The errors are those of `read`. An error ends the iteration, so call `follow` again to continue.
         """
         stream, after = log_reading.check_range(stream, after)
         self._read(check_cursor, stream, after)

@@ -43,13 +43,14 @@ class _Waiter(msgspec.Struct, eq=False):
 
 
 class GroupCommit:
-    """The queue in front of a store's `commit`."""
+    """The queue in front of a store's `commit`. `on_commit` gets each caller's writes, in that caller's thread."""
 
-    def __init__(self, store: Store, wait_timeout: float) -> None:
+    def __init__(self, store: Store, wait_timeout: float, on_commit: Callable[[list[Pending]], None]) -> None:
         self.commit_count = 0
         self.write_count = 0
         self._store = store
         self._wait_timeout = wait_timeout
+        self._on_commit = on_commit
         # Both locks are reentrant for the sake of signal handlers.
         self._commit_lock = threading.RLock()
         self._queue_lock = threading.RLock()
@@ -69,7 +70,11 @@ class GroupCommit:
         if since or self._leader or self._queue or self._answered:
             deadline = (since or time.monotonic()) + self._wait_timeout
             self._commit_queued(_Waiter(writes, deadline, thread))
-            return
+        else:
+            self._commit_alone(writes, thread)
+        self._on_commit(writes)
+
+    def _commit_alone(self, writes: list[Pending], thread: int) -> None:
         try:
             with self._commit_lock:
                 try:

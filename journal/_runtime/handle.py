@@ -31,6 +31,7 @@ from journal._runtime.logs import EventLog, check_logger
 from journal._runtime.singleflight import SingleFlight
 from journal._runtime.state_cache import StateCache
 from journal._runtime.threads import BoundedPool, ThreadCall, ThreadPool, Wakeup
+from journal._runtime.watcher import Watcher
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.memory import MemoryStore
 from journal._support.imports import import_late
@@ -141,6 +142,8 @@ class Handle:
                 wait_timeout=wait_timeout,
                 clock=now,
             )
+        self.pool = ThreadPool()
+        self.watcher = Watcher(self.store, self.pool, self.hooks.epochs)
         self.ctx = Context(
             store=self.store,
             codec=codec,
@@ -148,6 +151,7 @@ class Handle:
             monotonic=time.monotonic,
             random=random.random,
             deliver=messages.deliver_entry,
+            wait=self.watcher.wait,
             redact=redact,
             grace=grace,
             run_timeout=run_timeout,
@@ -161,9 +165,8 @@ class Handle:
         self.forget_after: int | None = None  # An `App` sets this to its option, in nanoseconds.
         self.is_replaced = False  # An `App` sets this before it closes the handle because of a storage failure.
         self.inline_reconcile = options.inline_reconcile
-        self.group = GroupCommit(self.store, wait_timeout)
+        self.group = GroupCommit(self.store, wait_timeout, self.watcher.committed)
         self.in_flight = SingleFlight(self.store.location)
-        self.pool = ThreadPool()
         self.reads = BoundedPool(self.pool, _READ_THREADS_MAX)
         self.long_reads = BoundedPool(self.pool, _LONG_READ_THREADS_MAX)
         self.lookups = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
@@ -368,6 +371,7 @@ class Handle:
                 wakeup.wait()
         self.commit_unsent()
         self.group.run_exclusively(partial(self.store.close, linger=linger))
+        self.watcher.poll_soon()
         self.pool.close()
 
 

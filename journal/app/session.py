@@ -31,7 +31,6 @@ from journal._support.redaction import error_text
 from journal.aio import AsyncJournal
 from journal.app.current import AppJournal, AsyncAppJournal
 from journal.app.registry import Registry
-from journal.app.results import Waiters
 from journal.sync import Journal
 from journal.values import JobInfo
 
@@ -70,7 +69,6 @@ class Session:
         has_failed: Whether `close_after_failure` was called.
         claim_lock: Held while a worker adds to `executing` or compares it with the journal.
         direct_call_hooks: Called with the name and the encoded key of each direct call of an effect, before it starts.
-        waiters: The callers of `Job.result`.
     """
 
     def __init__(self, journal: Journal, registry: Registry, workers: set[Worker]) -> None:
@@ -109,7 +107,6 @@ class Session:
         self.has_failed = False
         self.claim_lock = threading.Lock()
         self.direct_call_hooks: list[Callable[[str, bytes], None]] = []
-        self.waiters = Waiters(self.handle)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_lock = threading.Lock()
 

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
+from typing import Final
 
 from journal import _store
 from journal._core.log import reading
-from journal._core.log.cursors import read_row
+from journal._core.log.cursors import cursor_key, read_row
 from journal._core.log.restores import check_not_lost
 from journal._core.log.streams import check_in_log
-from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
+from journal._core.requests import Context, Read, Steps, Watch
 from journal._core.validation import check_int
 from journal.errors import CompactedCursorError
 from recovery.retry import Duration, to_seconds
+
+_POLL_SECONDS: Final = 0.02
+"""A caller of `wait_for_cursor` is usually answering a request."""
 
 
 def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
@@ -28,33 +32,22 @@ def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
 
 
 def wait_for_cursor(ctx: Context, name: str, position: int, timeout: Duration) -> Steps[None]:
-    """Wait until a saved cursor has no unread event through a position. See `Journal.wait_for_cursor`.
-
-    Of the calls that wait for one name, only one polls. Each of the others reads again when that one has seen enough.
-    """
-    read = Read(partial(_handled_through, name, check_int(position, "position")), is_long=True)
-    pause = Pause(to_seconds(timeout, "timeout"))
-    poller, latest = f"poller of {name}", f"position of {name}"
-    try:
-        while True:
-            reached = ctx.polling[latest] = yield read
-            if reached >= position:
-                return
-            yield pause
-            while ctx.polling.setdefault(poller, pause) is not pause and ctx.polling[latest] < position:
-                yield pause
-    except DeadlineError:
-        raise TimeoutError(
-            f"cursor {name!r} did not reach position {position} within {pause.seconds:g} seconds; "
-            "check that a consumer with this name is running, and look for its errors in the log"
-        ) from None
-    finally:
-        if ctx.polling.get(poller) is pause:
-            del ctx.polling[poller]
+    """Wait until a saved cursor has no unread event through a position. See `Journal.wait_for_cursor`."""
+    read = Read(partial(_watch_unless_handled, name, check_int(position, "position")), is_long=True)
+    seconds = to_seconds(timeout, "timeout")
+    deadline = ctx.monotonic() + seconds
+    while watch := (yield read):
+        if ctx.monotonic() >= deadline:
+            raise TimeoutError(
+                f"cursor {name!r} did not reach position {position} within {seconds:g} seconds; "
+                "check that a consumer with this name is running, and look for its errors in the log"
+            )
+        watch.deadline = deadline
+        yield from ctx.wait(watch)
 
 
-def _handled_through(name: str, wanted: int, reader: _store.Reader) -> int:
-    """Return a position through which a cursor has no unread event, or -1 if the cursor does not exist yet."""
+def _watch_unless_handled(name: str, wanted: int, reader: _store.Reader) -> Watch | None:
+    """Return `None` if a cursor exists and has no unread event through a position, or else a watch for its next change."""
     head = reader.head()
     row = read_row(reader, name)
     reached = row.cursor if row else -1
@@ -64,4 +57,6 @@ def _handled_through(name: str, wanted: int, reader: _store.Reader) -> int:
             reached = first.position - 1 if first else head
     check_in_log(reader, wanted, head)
     check_not_lost(reader, wanted, max(head, reached))
-    return reached
+    if reached >= wanted:
+        return None
+    return Watch(after=head, cursor_key=cursor_key(name), cursor=row, poll_seconds=_POLL_SECONDS)

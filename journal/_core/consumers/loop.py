@@ -12,9 +12,9 @@ from journal import _store, errors
 from journal._codec.keys import encode_key
 from journal._core.consumers.lag import has_unread
 from journal._core.consumers.ownership import CursorChangedError, OwnedCursor
-from journal._core.log import outbox, reading
+from journal._core.log import reading
 from journal._core.log.hooks import Hooks
-from journal._core.requests import Context, DeadlineError, Log, Pause, Read, Steps
+from journal._core.requests import IDLE_POLL_SECONDS, Context, DeadlineError, Log, Pause, Read, Steps, Watch
 from journal._format.records import ConsumerFailure
 from journal._support.redaction import error_text, traceback_text
 from recovery import Stop
@@ -113,24 +113,18 @@ class Consumer(ABC):
     def _wait_for_events(self) -> Steps[None]:
         cursor = self._cursor
         seen = cursor.position
-        pause = Pause(math.inf, reading.WAIT_INTERVAL_SECONDS)
+        keys = (reading.stream_key(cursor.stream),)
         while True:
-            head, has_entries = yield Read(self._poll, basis=set())
+            _, head = yield Read(lambda reader: _store.read_together(reader, cursor.check, reading.head))
             if head != seen:
-                head = yield Read(reading.head)  # The poll may have seen records that are not durable.
                 if (yield Read(partial(has_unread, stream=cursor.stream, after=seen), is_long=True)):
                     return
                 seen = int(head)
             if cursor.stream is None and seen - cursor.position >= _SKIP_RECORDS:
                 cursor.position = seen
                 yield from cursor.save()
-            if not (has_entries and (yield from outbox.drain(self._ctx, self._hooks, 0))):
-                yield pause
-
-    def _poll(self, reader: _store.Reader) -> tuple[int, bool]:
-        """Check the cursor. Return the head, and whether entries are waiting in the outbox, in one round trip."""
-        _, head, entries = _store.read_together(reader, self._cursor.check, reading.head, outbox.first_page)
-        return int(head), bool(entries)
+            watch = Watch(keys=keys, after=seen, cursor_key=cursor.key, cursor=cursor.row)
+            yield from reading.wait_or_drain(self._ctx, self._hooks, watch)
 
     def _record(self, cause: Stop | Exception) -> Steps[None]:
         """Store and log why a round has failed."""
@@ -160,7 +154,7 @@ class FatalError(ValueError):
 
 def _sleep(seconds: float, poll: Read) -> Steps[None]:
     """Sleep while repeating a read. Any read raises once the journal is closed."""
-    pause = Pause(seconds, reading.WAIT_INTERVAL_SECONDS)
+    pause = Pause(seconds, IDLE_POLL_SECONDS)
     with contextlib.suppress(DeadlineError):
         while True:
             yield pause

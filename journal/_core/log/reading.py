@@ -6,7 +6,6 @@ commit between any two reads.
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -19,7 +18,7 @@ from journal._core.log import outbox, streams as log_streams
 from journal._core.log.hooks import Hooks
 from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema, decode_envelope
-from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
+from journal._core.requests import Context, Read, Steps, Watch
 from journal._core.validation import check_int, check_limit, check_optional_stream, check_stream
 from journal._format.records import GAP_END_MIN, PrunedRecord, is_erased
 from journal._support.sizes import STREAM_BYTES_MAX
@@ -27,8 +26,10 @@ from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOper
 from journal.values import Committed, Cursor
 from recovery.retry import Duration, to_seconds
 
-WAIT_INTERVAL_SECONDS: Final = 0.1
-"""The longest pause between polls. Many callers may wait for hours."""
+ANY_RECORD: Final = b"\xffrecord"
+"""The key of a `Watch` for every record. No row has it."""
+ANY_EVENT: Final = b"\xffevent"
+"""The key of a `Watch` for the operations of all public streams. No row has it."""
 
 
 def head(reader: _store.Reader) -> Cursor:
@@ -38,40 +39,52 @@ def head(reader: _store.Reader) -> Cursor:
 
 def wait(ctx: Context, hooks: Hooks, after: int, timeout: Duration | None) -> Steps[Cursor]:
     """Return the head once it is past `after`, or when the timeout expires."""
-    seconds = math.inf
+    deadline = math.inf
     if timeout not in (None, math.inf):
-        seconds = to_seconds(timeout, "timeout")
-    position = yield Read(partial(log_streams.check_in_log, cursor=after))
-    if position > after and (yield from outbox.drain(ctx, hooks, 0)):  # A busy log must not starve the outbox.
+        deadline = ctx.monotonic() + to_seconds(timeout, "timeout")
+    position = yield from _drained_head(ctx, hooks, after)
+    while position <= after and ctx.monotonic() < deadline:
+        yield from wait_or_drain(ctx, hooks, Watch(keys=(ANY_RECORD,), after=position, deadline=deadline))
         position = yield Read(head)
-    pause = Pause(seconds, WAIT_INTERVAL_SECONDS)
-    polling = ctx.polling if ctx.store.is_remote else {}
-    try:
-        with contextlib.suppress(DeadlineError):
-            while position <= after:
-                is_poller = polling.setdefault("poller", pause) is pause
-                if not (is_poller and (yield from outbox.drain(ctx, hooks, 0))):
-                    yield pause
-                if is_poller or polling.get("head", 0) > after:
-                    position = polling["head"] = yield Read(head)
-    finally:
-        if polling.get("poller") is pause:
-            del polling["poller"]
     return Cursor(position)
+
+
+def _drained_head(ctx: Context, hooks: Hooks, after: int) -> Steps[int]:
+    """Check a cursor, and return the head. Drain a page of the outbox too, which a busy log would otherwise starve."""
+    position: int = yield Read(partial(log_streams.check_in_log, cursor=after))
+    if (yield from outbox.drain(ctx, hooks, 0)):
+        position = yield Read(head)
+    return position
+
+
+def wait_or_drain(ctx: Context, hooks: Hooks, watch: Watch) -> Steps[None]:
+    """Sleep until a watch is woken. If entries arrive in the outbox first, one of the sleeping calls drains a page."""
+    watch.can_drain = ctx.drains_outbox
+    yield from ctx.wait(watch)
+    if watch.must_drain:
+        yield from outbox.drain(ctx, hooks, 0)
+
+
+def stream_key(stream: str | None) -> bytes:
+    """Return the key of a `Watch` for the operations of one stream, or of all public streams."""
+    return ANY_EVENT if stream is None else _store.STREAMS + stream.encode()
 
 
 def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int) -> Steps[list[Committed]]:
     """Return the first page of operations after a position. If there is none yet, wait for one."""
     cursor = after  # A failover concerns the caller only if it loses this, not the records that are passed over.
+    seen = yield from _drained_head(ctx, hooks, after)
     while True:
-        seen = yield from wait(ctx, hooks, after, None)
-        page: list[Committed] = yield Read(partial(_first_page, hooks.schema, stream, after), is_long=True)
-        reached = page[-1].position if page else seen
-        if reached > GAP_END_MIN:
-            yield Read(partial(check_not_lost, cursor=cursor, head=reached))
-        if page:
-            return page
-        after = seen
+        if seen > after:
+            page: list[Committed] = yield Read(partial(_first_page, hooks.schema, stream, after), is_long=True)
+            reached = page[-1].position if page else seen
+            if reached > GAP_END_MIN:
+                yield Read(partial(check_not_lost, cursor=cursor, head=reached))
+            if page:
+                return page
+            after = seen
+        yield from wait_or_drain(ctx, hooks, Watch(keys=(stream_key(stream),), after=seen))
+        seen = yield Read(head)
 
 
 def _first_page(schema: Schema, stream: str | None, after: int, reader: _store.Reader) -> list[Committed]:

@@ -21,12 +21,12 @@ from journal._core.jobs.model.states import appended
 from journal._core.jobs.queue.claims import Result
 from journal._core.jobs.running import short_waits
 from journal._core.jobs.services import timers
-from journal._format.job_index import key_of
+from journal._format.job_index import JOBS, key_of
 from journal._format.records import JobRecord
 from journal._runtime.threads import Wakeup
+from journal._runtime.watcher import RESULT_STATUSES
 from journal._store import TIME_MAX, Conflict, Decision, Row, Write
 from journal._support.redaction import error_text
-from journal.app.results import RESULT_STATUSES
 from journal.app.session import SessionOpener
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Service, Services
@@ -361,7 +361,7 @@ class Dispatcher:
             if not isinstance(job, JobRecord):
                 continue
             if job.status in RESULT_STATUSES and self._services is not None:
-                self._services.session.waiters.notify((job.handler, job.op_id))
+                self._services.session.handle.watcher.notify({JOBS + key_of(job)})
             if not self.is_background:
                 self._count(job)
 

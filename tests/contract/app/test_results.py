@@ -40,14 +40,14 @@ def test_timeout_of_a_held_job_names_the_cause(service: Service) -> None:
 
 async def start_waiting(app: App, job: Any, count: int) -> list[asyncio.Task[Any]]:
     """Start tasks that wait for a result, and return once each has read the job."""
-    waiters, seen = app._opener.get().waiters, set()
-    poll = waiters.poll
+    ctx, seen = app.journal._ctx, set()
+    wait = ctx.wait
 
-    def record(*arguments: Any) -> None:
+    def record(watch: Any) -> Any:
         seen.add(asyncio.current_task())
-        poll(*arguments)
+        return wait(watch)
 
-    with mock.patch.object(waiters, "poll", record):
+    with mock.patch.object(ctx, "wait", record):
         tasks = [asyncio.create_task(job.result_async()) for _ in range(count)]
         await asyncio.to_thread(wait_until, lambda: all(task in seen for task in tasks))
     return tasks

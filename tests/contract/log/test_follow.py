@@ -12,7 +12,7 @@ import pytest
 import journal
 from journal import Journal
 from journal.errors import CompactedCursorError, InvalidCursorError, InvalidOperationError, JournalClosedError
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 
 def test_follow_yields_stored_and_then_new_operations(j: Journal) -> None:
@@ -28,6 +28,19 @@ def test_follow_yields_stored_and_then_new_operations(j: Journal) -> None:
     new = j.append("chat", "hello", op_id="new")
 
     assert waiting.result() == new
+
+
+def test_append_wakes_the_followers_of_its_journal_without_a_poll(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    sleeping: set[object] = set()
+    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", staticmethod(sleeping.update))
+    of_chat = BackgroundCall(lambda: next(j.follow("chat", after=0)))
+    of_all = BackgroundCall(lambda: next(j.follow(after=0)))
+    waiting = BackgroundCall(lambda: j.wait(0))
+    wait_until(lambda: len(sleeping) == 3)
+
+    new = j.append("chat", "hello", op_id="1")
+
+    assert (of_chat.result(), of_all.result(), waiting.result()) == (new, new, new.position)
 
 
 def test_follow_without_a_stream_yields_all_streams_in_log_order(j: Journal) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import logging
 import math
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from contextvars import ContextVar
 from functools import partial
 from types import SimpleNamespace
@@ -19,11 +19,11 @@ import journal
 from journal._core.consumers import consume, recover
 from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._format.records import GAP_END_MIN
-from journal._runtime import driver, handle, singleflight, sync_driver
+from journal._runtime import driver, handle, singleflight, sync_driver, watcher
 from journal._runtime.threads import ThreadCall, ThreadPool
 from journal._storage import gaps
 from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass, read_restored
-from journal.app import context, results, session
+from journal.app import context, session
 from journal.app.worker import dispatcher as worker
 from recovery import Stop
 from recovery.walker import Walker
@@ -143,7 +143,7 @@ class Process:
             return OwnerStatus(owner, is_silent=True)
         return None if other.closed_reason else OwnerStatus(owner)
 
-    def commit(self, writes: Sequence[Pending], since: float = 0) -> None:
+    def commit(self, writes: list[Pending], since: float = 0) -> None:
         pause()
         for write in writes:
             if write.result is None:
@@ -152,6 +152,7 @@ class Process:
                     self.sim.log(f"{self} cannot commit: {type(write.result).__name__}")
                     self.sim.audit.commit_failed(self, write)
         pause()
+        self.journal._handle.watcher.committed(writes)
 
     def _rejection(self, write: Pending) -> Exception | None:
         if self.closed_reason is not None or not self.can_commit:
@@ -237,10 +238,12 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
             patch.setattr(handle, name, newest_process)
         for module in (handle, sync_driver):
             patch.setattr(module, "Wakeup", Wakeup)
-        for module in (driver, singleflight, sync_driver, context, session, results, worker):
+        for module in (driver, singleflight, sync_driver, context, session, worker):
             patch.setattr(module, "threading", threading)
         patch.setattr(session, "random", sim.random)
-        patch.setattr(worker, "Wakeup", PollingWakeup)
+        for module in (worker, watcher):
+            patch.setattr(module, "Wakeup", PollingWakeup)
+        patch.setattr(watcher, "time", SimpleNamespace(monotonic=sim.monotonic, sleep=lambda _: pause()))
         for module in (handle, worker):
             patch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": sim.monotonic}))
         patch.setattr(sync_driver, "time", SimpleNamespace(**vars(time) | {"sleep": lambda _: pause()}))

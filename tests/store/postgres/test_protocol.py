@@ -220,18 +220,6 @@ def test_witness_inside_a_pruned_run_is_not_lost_history(open_journal: Open, pos
     assert type(commit(idle, step("6", basis=basis))[0]) is Conflict
 
 
-def test_only_one_waiter_polls(open_journal: Open, network: Network) -> None:
-    j = open_journal()
-    poller = BackgroundCall(lambda: j.wait(0))
-    while not j._ctx.polling:
-        j.head()
-
-    assert network.round_trips(lambda: j.wait(0, timeout=0.05)) == 1
-    follower = BackgroundCall(lambda: j.wait(0))
-    open_journal().append("s", 1, op_id="1")
-    assert (poller.result(), follower.result()) == (1, 1)
-
-
 def test_reuse_needs_no_lock_and_leaves_no_receipt(open_journal: Open, postgres_url: str) -> None:
     accept(j := open_journal(), "k")
     receipts = sql(postgres_url, "SELECT * FROM receipts")

@@ -1,0 +1,167 @@
+"""Wakes the calls that wait for a commit: followers, consumers and the callers of `Job.result`.
+
+A commit of this handle wakes them at once. One thread polls for all of them, and finds the commits of other handles. It
+compares the store with what each call has seen, so it also finds a commit between a call's read and its wait.
+
+A poll may see commits that are not durable. It only chooses the calls to wake, and those read for themselves.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import Final
+
+from journal import _store
+from journal._core.log.reading import ANY_EVENT, ANY_RECORD, Scan, stream_key
+from journal._core.log.streams import FIRST_EPOCH, Epoch
+from journal._core.requests import IDLE_POLL_SECONDS, Block, Steps, Watch
+from journal._format.job_index import published_prefix
+from journal._format.records import FINISHED, CursorRow, JobRecord, OperationRecord, PublicationRecord
+from journal._runtime.threads import ThreadCall, ThreadPool, Wakeup
+
+RESULT_STATUSES: Final = (*FINISHED, "parked")
+"""The statuses in which `Job.result` stops waiting."""
+
+_PAUSE_SECONDS_MIN: Final = 0.005
+"""The pause between polls while they find changes. On average, it delays an event about as much as a commit does."""
+_BACKOFF: Final = 0.02
+"""The pause as a share of the time since a poll last found a change. It reaches 0.1 seconds after five seconds."""
+_REST_FACTOR: Final = 2
+"""A pause is this many times as long as a slow poll, which leaves the connection and the GIL to other work."""
+_CHECKED_WATCHES_MAX: Final = 1_024
+"""More watches take turns to have their keys read, which bounds the size of a query."""
+_TURN_SECONDS: Final = 0.25
+"""How often one call that is behind the head is woken anyway. Only its own read finds that its job was deleted."""
+
+
+class Watcher:
+    """The waiting calls of one handle. No caller takes a lock, because a signal handler may interrupt it."""
+
+    def __init__(self, store: _store.Store, pool: ThreadPool, epochs: dict[str, Epoch]) -> None:
+        self._store = store
+        self._pool = pool
+        self._epochs = epochs  # `Hooks.epochs`
+        self._watches: dict[Watch, None] = {}  # oldest first
+        self._poller_lock = threading.Lock()
+        self._wakeup = Wakeup()
+        self._restored_at = store.restored_at
+        self._found_at = self._turn_at = -math.inf
+
+    def wait(self, watch: Watch) -> Steps[None]:
+        """Sleep until a watch is woken, or until its deadline."""
+        try:
+            self._watches[watch] = None
+            self.poll_soon()
+            while not watch.is_due and (seconds := watch.deadline - time.monotonic()) > 0:
+                if not self._poller_lock.locked():
+                    self._pool.start(ThreadCall(self._run_poller))
+                yield Block(watch, seconds if seconds < math.inf else None)
+        finally:
+            self._watches.pop(watch, None)
+
+    def poll_soon(self) -> None:
+        """Shorten the current pause between polls to the minimum."""
+        self._wakeup.set()
+
+    def committed(self, writes: list[_store.Pending]) -> None:
+        """Wake the calls that wait for one of these writes. A worker reports the end of a job itself, after logging it."""
+        if self._watches:
+            receipts = [write.result for write in writes if type(write.result) is _store.Receipt]
+            self.notify({key for receipt in receipts for key in _written_keys(receipt.write, self._epochs)})
+
+    def notify(self, keys: set[bytes]) -> None:
+        """Wake the calls that watch one of some keys."""
+        self._wake([each for each in self._watches.copy() if each.cursor_key in keys or not keys.isdisjoint(each.keys)])
+
+    def _wake(self, watches: list[Watch]) -> None:
+        for watch in watches:
+            watch.is_due = True
+            watch.wake()
+            self._watches.pop(watch, None)  # Last, so that a poll repeats a wake-up that was interrupted.
+
+    def _run_poller(self) -> None:
+        while self._watches and self._poller_lock.acquire(blocking=False):
+            try:
+                while watches := list(self._watches.copy()):
+                    self._poll_and_pause(watches)
+            finally:
+                self._poller_lock.release()
+
+    def _poll_and_pause(self, watches: list[Watch]) -> None:
+        started = time.monotonic()
+        try:
+            self._poll(watches)
+        except BaseException:  # noqa: BLE001 - all calls read for themselves, and raise the error
+            self._wake(watches)
+            time.sleep(IDLE_POLL_SECONDS)
+        now = time.monotonic()
+        shortest = min(max(_PAUSE_SECONDS_MIN, (now - started) * _REST_FACTOR), IDLE_POLL_SECONDS)
+        longest = min((now - self._found_at) * _BACKOFF, *map(attrgetter("poll_seconds"), watches))
+        if self._wakeup.wait(max(shortest, longest)):
+            time.sleep(max(now + shortest - time.monotonic(), 0))
+
+    def _poll(self, watches: list[Watch]) -> None:
+        """Wake the watches that are due. This takes one round trip unless the head has moved."""
+        reader = self._store.unconfirmed(set())
+        with_cursor = [watch for watch in watches if watch.cursor_key]
+        drainer = next((watch for watch in watches if watch.can_drain), None)
+        head, rows, entries = _store.read_together(
+            reader,
+            lambda reader: reader.head(),
+            lambda reader: with_cursor and reader.get(sorted({watch.cursor_key for watch in with_cursor})),
+            lambda reader: drainer and reader.scan(_store.OUTBOX, _store.prefix_end(_store.OUTBOX), 1),
+        )
+        cursors = {row.key: _store.decode_row(row, CursorRow) for row in rows if row}
+        due = [watch for watch in with_cursor if cursors.get(watch.cursor_key) != watch.cursor]
+        behind = [watch for watch in watches if watch.after != head]
+        due += _find_changed(reader, behind, head)
+        if drainer and entries:
+            drainer.must_drain = True
+            due.append(drainer)
+        if self._store.closed_reason is not None or self._store.restored_at != self._restored_at:
+            self._restored_at = self._store.restored_at
+            due = watches
+
+        now = time.monotonic()
+        if due:
+            self._found_at = now
+        if now >= self._turn_at:
+            self._turn_at = now + _TURN_SECONDS
+            due += behind[:1]
+        self._wake(due)
+
+
+def _find_changed(reader: _store.Reader, watches: list[Watch], head: int) -> list[Watch]:
+    """Return the watches with a key that was written after their position. Check each once for each head."""
+    unchecked = [watch for watch in watches if watch.checked != head]
+    batch = sorted(unchecked, key=attrgetter("checked"))[:_CHECKED_WATCHES_MAX]
+    keys = {key for watch in batch for key in watch.keys} - {ANY_RECORD, ANY_EVENT}
+    rows = reader.get(sorted(keys)) if keys else []
+    written = {row.key: row.position for row in rows if row and not _is_unfinished_job(row.record)}
+    written[ANY_RECORD] = head
+    if starts := [max(watch.after, watch.checked) for watch in batch if ANY_EVENT in watch.keys]:
+        scan = Scan(reader, None, min(starts))
+        written[ANY_EVENT] = head if scan.first(pages_max=2) or not scan.is_done else 0
+    for watch in batch:
+        watch.checked = head
+    return [watch for watch in batch if any(written.get(key, 0) > watch.after for key in watch.keys)]
+
+
+def _is_unfinished_job(record: object) -> bool:
+    return type(record) is JobRecord and record.status not in RESULT_STATUSES
+
+
+def _written_keys(write: _store.Write, epochs: dict[str, Epoch]) -> Iterator[bytes]:
+    yield from (key for key, _ in write.rows)
+    for record in write.records:
+        yield ANY_RECORD
+        if type(record) is OperationRecord:
+            yield stream_key(record.stream)
+            if not epochs.get(record.stream, FIRST_EPOCH).is_private:
+                yield ANY_EVENT
+        elif type(record) is PublicationRecord:
+            yield published_prefix(record.job, record.name) + _store.pack_u64(record.number)
