@@ -284,19 +284,53 @@ def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
     yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2)
 
 
-def _lone_job(url: str, *, has_limit: bool) -> int:
-    with _polls_held_still(), contextlib.closing(App(url, concurrency=1)) as app:
-        limit = app.limit("provider", concurrency=8)
-        call = app.effect(name="call", limit=limit if has_limit else None)(lambda number: number)
-        work: Any = app.handler(name="work")(lambda _: [call(1), call(2)])
-        work.submit(0, id="1")
-        return _statements(app.recover).total()
+def _order_handler(app: App, clock: ManualClock, *, has_limit: bool = True) -> Any:
+    """Declare the realistic job of the benchmarks: a step, and two effects with a sleep between them."""
+    limit = app.limit("provider", concurrency=1_000)
+    price = app.step(name="price")(lambda: clock.advance(1 / 32))  # In a backlog, this ends earlier sleeps.
+    call = app.effect(name="call", limit=limit if has_limit else None)(lambda name: name)
+
+    @app.handler
+    def work(_: int) -> None:
+        price()
+        call("charge")
+        app.sleep("nap", 1)
+        call("ship")
+
+    return work
 
 
-def limit_with_room(new_url: NewUrl) -> Iterator[Count]:
-    """Run one job with two effects, with and without a limit."""
-    extra = _lone_job(new_url(), has_limit=True) - _lone_job(new_url(), has_limit=False)
-    yield Count("Extra round trips of a job for a limit with room", extra, 3)
+def _run_lone_order(url: str, *, has_limit: bool) -> tuple[Counter[str], int]:
+    clock = ManualClock()
+    with _polls_held_still(), contextlib.closing(App(url, concurrency=1, clock=clock)) as app:
+        job = _order_handler(app, clock, has_limit=has_limit).submit(0, id="1")
+        counts = _statements(app.recover)
+        clock.advance(1)
+        counts += _statements(app.recover)
+        job.result(0)
+        return counts, app.journal.head()
+
+
+def lone_order(new_url: NewUrl) -> Iterator[Count]:
+    """Run one realistic job that has been submitted, with and without its limit."""
+    counts, records = _run_lone_order(new_url(), has_limit=True)
+    unlimited, _ = _run_lone_order(new_url(), has_limit=False)
+    yield Count("Commits of a lone realistic job", counts["commits"], 10)
+    yield Count("Records of a lone realistic job", records, 15)
+    yield Count("Extra round trips for its limit, which has room", counts.total() - unlimited.total(), 3)
+
+
+def order_backlog(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
+    """Drain a backlog of realistic jobs with 32 slots. Polls are left out."""
+    clock = ManualClock()
+    with _polls_held_still(), contextlib.closing(App(new_url(), concurrency=32, clock=clock)) as app:
+        orders = _order_handler(app, clock).submit_all((str(number), number) for number in range(jobs))
+        with _distant_server() as statements:
+            app.recover()
+            clock.advance(1)
+            app.recover()
+        orders[-1].result(0)
+    yield Count("Round trips per realistic job in a backlog", len(statements) / jobs, 1.2)
 
 
 def full_limit(new_url: NewUrl, jobs: int = 48) -> Iterator[Count]:
@@ -540,7 +574,8 @@ MEASURES = (
     wake_up,
     after_sleep,
     shared_limit,
-    limit_with_room,
+    lone_order,
+    order_backlog,
     full_limit,
     idle_worker,
     busy_workers,
