@@ -335,7 +335,8 @@ def order_backlog(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
 
 def full_limit(new_url: NewUrl, jobs: int = 48) -> Iterator[Count]:
     """Drain a backlog of jobs with two effects, under a limit that is always full. A slow machine may take its time."""
-    with mock.patch.object(short_waits, "WAIT_SECONDS", 60), contextlib.closing(App(new_url(), concurrency=16)) as app:
+    patience = mock.patch.multiple(short_waits, WAIT_SECONDS=60, STARVED_SECONDS=60)
+    with patience, contextlib.closing(App(new_url(), concurrency=16)) as app:
         call = app.effect(name="call", limit=app.limit("provider", concurrency=4))(lambda _number: time.sleep(0.01))
         work: Any = app.handler(name="work")(lambda _: [call(1), call(2)])
         work.submit_all((str(number), number) for number in range(jobs))

@@ -69,7 +69,7 @@ class Dispatcher:
         self._services: Services | None = None
         self._endings: dict[Ended, Write | Decision] = {}
         self._batch_until = 0.0  # in monotonic seconds
-        self._unhindered_at = 0.0  # when the calls that wait for limits last kept no job from starting
+        self._hindered_since: dict[str, float] = {}  # by handler; see `_make_room`
         self._pid = os.getpid()
         self._thread = 0
         self._is_stopping = False
@@ -331,11 +331,12 @@ class Dispatcher:
         """
         waiting = [runner.execution for runner in self._slots.runners() if runner.execution.has_waited_in_process]
         hindered = services.queue.ready_handlers() if waiting and not self._slots.free() else set()
+        patience = {execution.job.handler: short_waits.STARVED_SECONDS for execution in waiting}
         if has_claimed:
-            hindered -= {execution.job.handler for execution in waiting}
-        if not hindered:
-            self._unhindered_at = time.monotonic()
-        elif time.monotonic() > self._unhindered_at + short_waits.WAIT_SECONDS:
+            hindered -= patience.keys()
+        now = time.monotonic()
+        since = self._hindered_since = {name: self._hindered_since.get(name, now) for name in hindered}
+        if any(now > since[name] + patience.get(name, short_waits.WAIT_SECONDS) for name in hindered):
             for execution in waiting:
                 execution.may_wait_in_process = False
 

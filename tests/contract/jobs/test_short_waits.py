@@ -2,11 +2,13 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from journal import App
 from journal._core.jobs.running import short_waits
 from tests.support.apps import DAY
 from tests.support.service import Site, status
@@ -41,6 +43,7 @@ class Mailer:
 @pytest.fixture
 def mailer(site: Site, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mailer]:
     monkeypatch.setattr(short_waits, "WAIT_SECONDS", DAY)
+    monkeypatch.setattr(short_waits, "STARVED_SECONDS", DAY)
     mailer = Mailer(site)
     holder = BackgroundCall(lambda: mailer.send("holder"))
     mailer.provider.wait_until_entered()
@@ -107,11 +110,43 @@ def test_timeout_in_an_async_handler_ends_the_wait(site: Site, mailer: Mailer) -
     assert site.done == []
 
 
+def test_processes_take_turns_without_exceeding_the_limit(cluster: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(short_waits, "WAIT_SECONDS", DAY)
+    monkeypatch.setattr(short_waits, "STARVED_SECONDS", DAY)
+    running: list[str] = []
+    served: set[str] = set()
+
+    def submit_campaigns(app: App, name: str) -> Any:
+        @app.effect(limit=app.limit("provider", concurrency=1))
+        def send() -> bool:
+            running.append(name)
+            served.add(name)
+            time.sleep(0.01)
+            cluster.done.append(len(running))
+            running.remove(name)
+            return len(served) == 2
+
+        @app.handler(name=name)
+        def campaign(_: int) -> None:
+            while not send():
+                pass
+
+        return campaign.submit_all([("1", 1), ("2", 2)])
+
+    first, second = cluster.deploy(concurrency=2), cluster.start(concurrency=2)
+    jobs = [*submit_campaigns(first, "first"), *submit_campaigns(second, "second")]
+    with first.worker(), second.worker():
+        for job in jobs:
+            job.result(TIMEOUT_SECONDS)
+    assert set(cluster.done) == {1}
+
+
 @pytest.mark.parametrize("handler", ["campaign", "report"])
 def test_plain_job_starts_before_a_backlog_under_a_full_limit_ends(
     site: Site, monkeypatch: pytest.MonkeyPatch, handler: str
 ) -> None:
     monkeypatch.setattr(short_waits, "WAIT_SECONDS", 0.2)
+    monkeypatch.setattr(short_waits, "STARVED_SECONDS", 0.2)
     app, has_reported = site.deploy(concurrency=3), threading.Event()
 
     @app.effect(limit=app.limit("provider", concurrency=1))

@@ -18,6 +18,8 @@ from journal._store import Pending, SpaceClass, Write, encode, key_range, pack_u
 
 _VIEW_SECONDS: Final = 1.0
 """How soon a process notices the slots above its own concurrency, which a process with a higher one has taken."""
+_OFFER_SECONDS: Final = 0.5
+"""How often a process with waiting calls leaves a slot free for one poll. Other processes would otherwise rarely get one."""
 _SLOTS_MAX: Final = 10_000
 """Bounds the read of a limit's slots. If more are in use, calls do not guess."""
 
@@ -76,6 +78,8 @@ class Guess:
         view.taken = set(slots).difference(chosen_before, view.chosen.copy())
         view.first_number = int(app.random() * concurrency)
         view.read_at = app.ctx.monotonic()
+        if (newest := max(slots.values(), default=0)) != view.newest:
+            view.newest, view.moved_at = newest, view.read_at
 
     def write(self, permit: int) -> Write:
         """Return the write that takes the chosen slots. It has to be combined with a record."""
@@ -102,5 +106,8 @@ class Guess:
                 view.read_at = -math.inf
             elif release:
                 view.freed_at = self._app.ctx.monotonic()
+                if view.line and view.freed_at > view.offered_at + _OFFER_SECONDS:
+                    view.taken.add(slot)
+                    view.offered_at = view.read_at = view.freed_at
             del view.chosen[slot]
             view.wake_first()

@@ -59,6 +59,7 @@ class Permit:
     Attributes:
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
+        is_from_line: Whether the call has chosen its slot in the line of its process, and returns there if it loses it.
         guess: The slots that the call takes without a decision.
     """
 
@@ -86,6 +87,7 @@ class Permit:
         self._number = 0
         self._counted_at = 0
         self._was_woken = bool(since)
+        self.is_from_line = False
         self.guess = Guess(app)
 
     def counts(self) -> tuple[bytes, ...]:
@@ -113,6 +115,8 @@ class Permit:
         if not self.spec.limits:
             return write
         if not (yield from self.guess.choose(self.counts())):
+            if self.is_from_line:
+                raise Delayed(self.counts()[0])
             return None
         self._number = next(self._app.permits)  # Even a commit that raises may have been applied.
         self._app.held_permits.add(self._number)

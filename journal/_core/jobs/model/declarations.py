@@ -48,6 +48,9 @@ class LimitView(msgspec.Struct):
         first_number: Where the search for a free slot starts. It is random, so that processes rarely choose the same.
         chosen: By the key of a slot, the `Guess` of this process that holds it or is about to take it.
         freed_at: When such a call last freed a slot, in monotonic seconds.
+        offered_at: When it last left that slot to other processes.
+        newest: The highest position among the slots that were read.
+        moved_at: When that position last changed.
         line: The calls that wait in this process for a slot.
     """
 
@@ -57,6 +60,9 @@ class LimitView(msgspec.Struct):
     first_number: int = 0
     chosen: dict[bytes, object] = {}
     freed_at: float = -math.inf
+    offered_at: float = -math.inf
+    newest: int = 0
+    moved_at: float = -math.inf
     line: list[Sleeper] = []
 
     def wake_first(self) -> None:

@@ -149,7 +149,9 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
     def _attempt(self, state: State | None) -> Steps[State | None]:
         """Let the effect protocol act once. Return the state to present, or `None` to go on at once."""
         execution, key = self.execution, self.call.encoded_key
-        has_chosen = self.restore is None and (yield from wait_for_slot(execution, self.open_call, self.permit))
+        self.permit.is_from_line = self.restore is None and (
+            yield from wait_for_slot(execution, self.open_call, self.permit)
+        )
         self._has_run, started_at = False, execution.ctx.now()
         try:
             return (yield from self.settle(state))
@@ -157,7 +159,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             yield from self.permit.release()
             if self.open_call.is_protected:
                 self._protect((yield self.call.read_state()))
-            if not (has_chosen and delayed.count):  # Otherwise another process was faster.
+            if not (self.permit.is_from_line and delayed.count):  # Otherwise another process was faster.
                 yield from block_delayed(execution, self.open_call, self.spec, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()

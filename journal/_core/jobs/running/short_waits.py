@@ -16,7 +16,9 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Block, Steps
 
 WAIT_SECONDS: Final = 1.0
-"""How long the line of a process may stand still, or keep other jobs from starting, before its jobs are suspended."""
+"""How long the limit may stand still, or waiting calls may hold up other handlers, before their jobs are suspended."""
+STARVED_SECONDS: Final = 5.0
+"""The same for a process that gets no slot or starts no job, while the limit moves. Many workers may be taking turns."""
 _CONFIRM_SECONDS: Final = 0.25
 """How soon a waiting call notices that another process has cancelled its job. Most waits end sooner, without a read."""
 
@@ -35,7 +37,8 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
                 has_slot = yield from permit.guess.choose(permit.counts())
                 if has_slot or view.needs_decision:
                     return has_slot
-            if ctx.monotonic() > max(open_call.started_at, view.freed_at) + WAIT_SECONDS:
+            served_at = max(open_call.started_at, view.freed_at)
+            if ctx.monotonic() > min(max(served_at, view.moved_at) + WAIT_SECONDS, served_at + STARVED_SECONDS):
                 break
             execution.has_waited_in_process = True
             yield Block(open_call, POLL_SECONDS)
