@@ -40,7 +40,7 @@ def test_timeout_of_a_held_job_names_the_cause(service: Service) -> None:
 
 async def start_waiting(app: App, job: Any, count: int) -> list[asyncio.Task[Any]]:
     """Start tasks that wait for a result, and return once each has read the job."""
-    ctx, seen = app.journal._ctx, set()
+    ctx, seen = app._opener.get().ctx, set()
     wait = ctx.wait
 
     def record(watch: Any) -> Any:
