@@ -325,20 +325,23 @@ class Dispatcher:
         return outcome.has_progressed
 
     def _make_room(self, services: Services, *, has_claimed: bool) -> None:
-        """Suspend the jobs that wait in their slots for a limit, if they have kept other jobs from starting for too long.
+        """Take slots from the jobs that wait in them for a limit, if they keep other jobs from starting.
 
-        The backlog of their own handler does not count while it advances, because it would only wait for the same limit.
+        The newest job is released first. If that does not help, all are suspended, which slows down every user of the
+        limit. The backlog of their own handler does not count while it advances, because it would only wait too.
         """
         waiting = [runner.execution for runner in self._slots.runners() if runner.execution.has_waited_in_process]
         hindered = services.queue.ready_handlers() if waiting and not self._slots.free() else set()
-        patience = {execution.job.handler: short_waits.STARVED_SECONDS for execution in waiting}
+        others = hindered - {execution.job.handler for execution in waiting}
         if has_claimed:
-            hindered -= patience.keys()
+            hindered = others
         now = time.monotonic()
         since = self._hindered_since = {name: self._hindered_since.get(name, now) for name in hindered}
-        if any(now > since[name] + patience.get(name, short_waits.WAIT_SECONDS) for name in hindered):
+        if any(now > since[name] + short_waits.STARVED_SECONDS for name in hindered):
             for execution in waiting:
                 execution.may_wait_in_process = False
+        elif any(now > since[name] + short_waits.GIVE_WAY_SECONDS for name in others):
+            waiting[-1].should_give_way = True
 
     def _after_ending(self, services: Services, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner

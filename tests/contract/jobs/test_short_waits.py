@@ -74,6 +74,18 @@ def test_waiting_call_does_not_pass_a_higher_priority(site: Site, mailer: Mailer
     assert site.done == ["urgent", "plain"]
 
 
+def test_waiting_calls_give_way_to_another_handler(site: Site, mailer: Mailer) -> None:
+    report = mailer.app.handler(name="report")(lambda name: site.done.append(name))
+    jobs = mailer.mail.submit_all((name, name) for name in "abc")
+    with mailer.app.worker():
+        mailer.wait_for_line(2)
+        report.submit("report", id="1").result(TIMEOUT_SECONDS)
+        mailer.provider.open()
+        for job in jobs:
+            job.result(TIMEOUT_SECONDS)
+    assert (site.done[0], sorted(site.done[1:])) == ("report", ["a", "b", "c"])
+
+
 def test_job_that_holds_another_limit_is_suspended_at_once(mailer: Mailer) -> None:
     work = mailer.app.handler(name="work", limit=mailer.app.limit("pool", concurrency=1))(
         lambda name: mailer.send(name)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from journal._core.jobs.changes.endings import Ending
 from journal._core.jobs.limits.limits import is_shared
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS
@@ -16,9 +17,11 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Block, Steps
 
 WAIT_SECONDS: Final = 1.0
-"""How long the limit may stand still, or waiting calls may hold up other handlers, before their jobs are suspended."""
+"""How long the limit may stand still before the jobs of the waiting calls are suspended."""
 STARVED_SECONDS: Final = 5.0
-"""The same for a process that gets no slot or starts no job, while the limit moves. Many workers may be taking turns."""
+"""The same for a process that gets no slot, or cannot start its other jobs. Many workers may be taking turns."""
+GIVE_WAY_SECONDS: Final = 0.25
+"""How long another handler's job waits for a job to end, before a job with a waiting call is released instead."""
 _CONFIRM_SECONDS: Final = 0.25
 """How soon a waiting call notices that another process has cancelled its job. Most waits end sooner, without a read."""
 
@@ -40,6 +43,8 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
             served_at = max(open_call.started_at, view.freed_at)
             if ctx.monotonic() > min(max(served_at, view.moved_at) + WAIT_SECONDS, served_at + STARVED_SECONDS):
                 break
+            if execution.should_give_way:
+                raise execution.suspend(Ending(event="release"))
             execution.has_waited_in_process = True
             yield Block(open_call, POLL_SECONDS)
             execution.check()
@@ -57,4 +62,4 @@ def _may_wait(execution: Execution, open_call: OpenCall, permit: Permit) -> bool
         return False
     is_alone = open_call.is_main and len(execution.replay.open_calls) == 1
     has_priority = execution.handler.priority or execution.job.priority
-    return is_alone and open_call.can_block and not (open_call.is_protected or execution.job.counts or has_priority)
+    return is_alone and open_call.can_block and not (open_call.is_protected or execution.handler.limits or has_priority)
