@@ -72,6 +72,22 @@ def test_follower_gets_every_value_of_concurrent_tasks_and_steps(app: App) -> No
     asyncio.run(main())
 
 
+def test_closing_the_app_ends_its_followers(app: App) -> None:
+    job = declare_checkout(app, "new").submit("a", id="a")
+    app.recover()
+
+    async def main() -> None:
+        values, values_async = job.follow("status", timeout=5), job.follow_async("status", timeout=5)
+        assert next(values) == await anext(values_async) == "new"
+        app.close()
+        with pytest.raises(errors.JournalClosedError):
+            next(values)
+        with pytest.raises(errors.JournalClosedError):
+            await anext(values_async)
+
+    asyncio.run(main())
+
+
 def test_each_attempt_publishes_until_the_job_is_cancelled(site: Site, app: App) -> None:
     attempts = itertools.count(1)
 
