@@ -331,6 +331,7 @@ class Dispatcher:
         limit. The backlog of their own handler does not count while it advances, because it would only wait too.
         """
         waiting = [runner.execution for runner in self._slots.runners() if runner.execution.has_waited_in_process]
+        in_line = [execution for execution in waiting if execution.is_waiting_in_process]
         hindered = services.queue.ready_handlers() if waiting and not self._slots.free() else set()
         others = hindered - {execution.job.handler for execution in waiting}
         if has_claimed:
@@ -340,8 +341,8 @@ class Dispatcher:
         if any(now > since[name] + short_waits.STARVED_SECONDS for name in hindered):
             for execution in waiting:
                 execution.may_wait_in_process = False
-        elif any(now > since[name] + short_waits.GIVE_WAY_SECONDS for name in others):
-            waiting[-1].should_give_way = True
+        elif in_line and any(now > since[name] + short_waits.GIVE_WAY_SECONDS for name in others):
+            in_line[-1].should_give_way = True
 
     def _after_ending(self, services: Services, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner

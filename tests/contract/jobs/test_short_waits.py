@@ -86,6 +86,38 @@ def test_waiting_calls_give_way_to_another_handler(site: Site, mailer: Mailer) -
     assert (site.done[0], sorted(site.done[1:])) == ("report", ["a", "b", "c"])
 
 
+def test_waiting_call_gives_way_although_a_newer_job_has_its_slot(site: Site, mailer: Mailer) -> None:
+    app, preparation, transfer = mailer.app, BlockingStub(), BlockingStub()
+
+    @app.effect(limit=mailer.limit)
+    def upload() -> None:
+        transfer()
+
+    @app.handler
+    def older() -> None:
+        preparation()
+        mailer.send("older")
+
+    @app.handler
+    def newer() -> None:
+        upload()
+
+    report = app.handler(name="report")(lambda name: site.done.append(name))
+    with app.worker():
+        job = older.submit(id="1")
+        preparation.wait_until_entered()
+        newer.submit(id="1")
+        mailer.wait_for_line(1)
+        mailer.provider.open()
+        transfer.wait_until_entered()
+        preparation.open()
+        mailer.wait_for_line(1)
+        report.submit("report", id="1").result(TIMEOUT_SECONDS)
+        transfer.open()
+        job.result(TIMEOUT_SECONDS)
+    assert site.done == ["report", "older"]
+
+
 def test_job_that_holds_another_limit_is_suspended_at_once(mailer: Mailer) -> None:
     work = mailer.app.handler(name="work", limit=mailer.app.limit("pool", concurrency=1))(
         lambda name: mailer.send(name)

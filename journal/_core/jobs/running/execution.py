@@ -87,6 +87,7 @@ class Execution:
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
         may_wait_in_process: Whether the worker lets an effect wait for a limit as in `short_waits`.
         has_waited_in_process: Whether an effect has done so.
+        is_waiting_in_process: Whether an effect is doing so now.
         should_give_way: Whether such a wait releases the job, because the worker needs its slot.
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
@@ -131,6 +132,7 @@ class Execution:
         self.is_dry = is_dry
         self.may_wait_in_process = False
         self.has_waited_in_process = False
+        self.is_waiting_in_process = False
         self.should_give_way = False
         self.is_stopping = is_stopping
         self.on_suspend: Callable[[], None] = lambda: None

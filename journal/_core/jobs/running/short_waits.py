@@ -31,7 +31,7 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
     if not _may_wait(execution, open_call, permit):
         return False
     ctx, view = execution.ctx, permit.guess.view(permit.counts()[0])
-    # A call that has been here before has lost its slot to another process.
+    # A call that has asked before keeps its turn. Usually it has lost its slot to another process.
     view.line.insert(0 if permit.since else len(view.line), open_call)
     try:
         permit.since = permit.since or ctx.now()
@@ -46,12 +46,14 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
             if execution.should_give_way:
                 raise execution.suspend(Ending(event="release"))
             execution.has_waited_in_process = True
+            execution.is_waiting_in_process = True
             yield Block(open_call, POLL_SECONDS)
             execution.check()
             if ctx.monotonic() > execution.confirmed_at + _CONFIRM_SECONDS:
                 yield from execution.confirm_claim()
         return False
     finally:
+        execution.is_waiting_in_process = False
         view.line.remove(open_call)
         view.wake_first()
 
