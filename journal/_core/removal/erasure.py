@@ -223,7 +223,8 @@ class _Plan:
 
     def _check_job(self, job: JobRecord, content: str = "the content") -> None:
         if needed.is_active(job):
-            raise JobConflictError(job.handler, job.op_id, f"it still needs {content}; let it finish or cancel it")
+            reason = f"it still needs {content}; let it finish or cancel it, and wait until it has stopped"
+            raise JobConflictError(job.handler, job.op_id, reason)
         if not is_erased(job) and (user := needed.find_active_user(self.reader, job)):
             problem = f"job {user.op_id!r} of handler {user.handler!r} may still read its result; let that finish"
             raise JobConflictError(job.handler, job.op_id, problem)

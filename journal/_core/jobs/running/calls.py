@@ -285,7 +285,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         return result
 
     def confirm_start(self) -> Steps[None]:
-        """Do not count a run that does not start."""
+        """Do not count a run that does not start. After a failover it stays counted, because the claim is lost."""
         self.execution.check_claim(self.execution.claim)  # A failover may have followed the commit of the intent.
         try:
             yield from super().confirm_start()
