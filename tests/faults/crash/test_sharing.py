@@ -250,11 +250,12 @@ def read_until_killed(workspace: Workspace) -> None:
 def commit_with_killed_reader(workspace: Workspace) -> tuple[int, int]:
     """Return the growth of the file in bytes before and after the check for dead readers."""
     with workspace.open() as j:
-        position = j.head()
+        position = j.append(STREAM, Delivery("deduplicating", "x"), op_id="first").position
 
         def commit(number: int) -> int:
             for index in range(number):
-                j.save_cursor(f"cursor {index % 50}", position)
+                name = f"cursor {index % 50}"
+                j.save_cursor(name, 0 if j.cursor(name) else position)  # An unchanged cursor needs no commit.
             return j.stats().file_bytes
 
         before = commit(100)
