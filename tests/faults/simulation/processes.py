@@ -17,6 +17,7 @@ from greenlet import getcurrent
 
 import journal
 from journal._core.consumers import consume, recover
+from journal._core.jobs.running.branches import OpenCall
 from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._format.records import GAP_END_MIN
 from journal._runtime import driver, handle, singleflight, sync_driver, watcher
@@ -249,6 +250,7 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
         patch.setattr(sync_driver, "time", SimpleNamespace(**vars(time) | {"sleep": lambda _: pause()}))
         patch.setattr(worker, "secrets", SimpleNamespace(randbits=sim.random.getrandbits))
         patch.setattr(worker.Dispatcher, "__hash__", lambda self: self.id)  # Workers are in a set.
+        patch.setattr(OpenCall, "__hash__", lambda _: 0)  # So are open calls, whose addresses must not order them.
         patch.setattr(session.Session, "background_loop", lambda _: sim.loop)
         patch.setattr(gaps, "time", SimpleNamespace(time_ns=lambda: GAP_END_MIN * 1_000 + (sim.steps + 1) * SECOND))
         patch.setattr(consume, "_SAVE_SECONDS", 0.1)
