@@ -44,30 +44,38 @@ _METRICS: Final = (
     (GaugeMetricFamily, "journal_used_bytes", "used_bytes", "Bytes in use in the data file."),
 )
 """Type, name, `Stats` field and help text. The client library appends `_total` to counter names."""
+_STATUS_FIELDS: Final = (
+    ("journal_needs_operator", "needs_operator", "1 if an operator is needed, otherwise 0."),
+    (
+        "journal_jobs_to_retry",
+        "to_retry",
+        "Parked jobs to fix and retry, without those that wait for an uncertain effect.",
+    ),
+    ("journal_effects_to_check", "uncertain", "Uncertain effects that an operator has to check with the provider."),
+    ("journal_outbox_age_seconds", "outbox_seconds", "How long the oldest outbox entry has waited."),
+    ("journal_effects_passed", "passed", "Effects that on_unresolved has passed and left undone."),
+    ("journal_jobs_overdue", "overdue", "Jobs that are past a run_timeout or cancelled, and still in a call."),
+    (
+        "journal_known_duplicates",
+        "duplicates",
+        "Effects that are known to have run twice, until they are acknowledged.",
+    ),
+)
+"""Name, `Status` field and help text of a gauge."""
 _JOB_STATUSES: Final = ("pending", "running", "waiting", "parked")
 _STATUS_METRICS: Final = {
-    "journal_needs_operator": ((), "1 if an operator is needed, otherwise 0."),
-    "journal_jobs_to_retry": ((), "Parked jobs to fix and retry, without those that wait for an uncertain effect."),
-    "journal_effects_to_check": ((), "Uncertain effects that an operator has to check with the provider."),
     "journal_jobs": (("handler", "status"), "Unfinished jobs."),
     "journal_jobs_failed": (("handler",), "Failed jobs that retention has not deleted."),
     "journal_backlog_age_seconds": (("handler",), "How long the oldest pending or overdue job has waited."),
-    "journal_outbox_age_seconds": ((), "How long the oldest outbox entry has waited."),
     "journal_cursor_lag_seconds": (("cursor",), "The age of the first event that the saved cursor has not reached."),
-    "journal_effects_passed": ((), "Effects that on_unresolved has passed and left undone."),
     "journal_workers": (("handler",), "Running background workers."),
-    "journal_jobs_overdue": (
-        (),
-        "Jobs that are past a run_timeout or cancelled, and still in a call.",
-    ),
     "journal_oldest_call_age_seconds": ((), "How long the oldest running attempt of an effect has taken."),
     "journal_limit_saturated": (("limit",), "1 if jobs are in line for the limit or it has no room, otherwise 0."),
     "journal_limit_waiting_jobs": (("limit",), "Jobs in line for the limit."),
     "journal_schedule_late_seconds": (("schedule",), "How long the next tick has been due."),
     "journal_pause_age_seconds": (("kind", "name"), "How long the handler or effect has been paused."),
-    "journal_known_duplicates": ((), "Effects that are known to have run twice, until they are acknowledged."),
 }
-"""Gauges that are never cached, with their labels after `path` and their help text."""
+"""The other gauges from `Status`, with their labels after `path` and their help text."""
 
 
 class JournalCollector(Collector):
@@ -108,36 +116,33 @@ class JournalCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Return the current metrics of every journal. The Prometheus registry calls this for each scrape."""
-        up, *families = _families()
-        by_name = {family.name: family for family in families}
+        families = {family.name: family for family in _families()}
         deadline = time.monotonic() + _PROBE_SECONDS
         for cache in self._caches.values():
             cache.start_probe()
         for path, cache in self._caches.items():
             values = cache.get(deadline)
-            up.add_metric([path], 0 if values is None else 1)
+            families["journal_up"].add_metric([path], 0 if values is None else 1)
             if values is not None:
-                stats, status = values
-                for name, labels, value in _samples(status):
-                    by_name[name].add_metric([path, *labels], value)
-                for family, (_, _, field, _) in zip(families, _METRICS, strict=False):
-                    family.add_metric([path], getattr(stats, field))
-        return iter((up, *families))
+                for name, labels, value in _samples(*values):
+                    families[name].add_metric([path, *labels], value)
+        return iter(families.values())
 
 
 def _families() -> list[CounterMetricFamily | GaugeMetricFamily]:
     return [
         GaugeMetricFamily("journal_up", "1 if the journal is open and readable, otherwise 0.", labels=["path"]),
         *(family(name, text, labels=["path"]) for family, name, _, text in _METRICS),
+        *(GaugeMetricFamily(name, text, labels=["path"]) for name, _, text in _STATUS_FIELDS),
         *(GaugeMetricFamily(name, text, labels=["path", *labels]) for name, (labels, text) in _STATUS_METRICS.items()),
     ]
 
 
-def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
-    yield "journal_needs_operator", [], int(status.needs_operator)
-    yield "journal_outbox_age_seconds", [], status.outbox_seconds
-    yield "journal_jobs_overdue", [], status.overdue
-    yield "journal_known_duplicates", [], status.duplicates
+def _samples(stats: Stats, status: Status) -> Iterator[tuple[str, list[str], float]]:
+    for _, name, field, _ in _METRICS:
+        yield name, [], getattr(stats, field)
+    for name, field, _ in _STATUS_FIELDS:
+        yield name, [], float(getattr(status, field))
     started_at = status.oldest_call.started_at if status.oldest_call else status.at
     yield "journal_oldest_call_age_seconds", [], max(status.at - started_at, 0) / 1e9
     for limit in {each.name: each for each in status.limits}.values():  # A held function may have a limit's name.
@@ -147,11 +152,8 @@ def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
         yield "journal_schedule_late_seconds", [schedule.name], schedule.late_seconds
     for cursor in status.cursors:
         yield "journal_cursor_lag_seconds", [cursor.name], cursor.lag_seconds
-    yield "journal_effects_passed", [], status.passed
     for pause in status.pauses:
         yield "journal_pause_age_seconds", [pause.kind, pause.name], max(status.at - pause.at, 0) / 1e9
-    yield "journal_jobs_to_retry", [], status.to_retry
-    yield "journal_effects_to_check", [], status.uncertain
     for handler in status.handlers:
         for name in _JOB_STATUSES:
             yield "journal_jobs", [handler.name, name], getattr(handler, name)
