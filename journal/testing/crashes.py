@@ -78,7 +78,7 @@ def crash_points(
         crash_count,
         **{name: [violation for category, violation in violations if category == name] for name in CATEGORIES},
         skipped=len(crashes) - crash_count,
-        untraced=first_start.untraced,
+        untraced=sorted(first_start.untraced),
         run_count=first_start.run_count,
     )
 

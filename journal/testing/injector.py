@@ -19,6 +19,7 @@ import msgspec
 import journal
 import recovery
 from journal._support import processes
+from journal.errors import StoredKey
 from journal.testing.instrumentation import step_name, watch_log, watch_steps
 
 _VISITS_MAX: Final = 2
@@ -29,10 +30,8 @@ The count restarts at each commit, `run` or `reconcile`.
 _LIBRARY: Final = tuple(f"{Path(str(module.__file__)).parent}{os.sep}" for module in (journal, recovery))
 _STDLIB: Final = f"{Path(os.__file__).parent}{os.sep}"
 
-_StoredKey = str | tuple[str | int, ...]
 
-
-class Trace(msgspec.Struct, frozen=True):
+class Trace(msgspec.Struct):
     """Internal to `crash_points`: what happened during one run of the service under test.
 
     Attributes:
@@ -41,7 +40,7 @@ class Trace(msgspec.Struct, frozen=True):
             `run` or `reconcile`, or inside `run`, do.
         run_count: The number of calls to `run`.
         untraced: Files that call the journal but whose lines are not crash points.
-        unresolved: The key and error of each effect that could not be resolved.
+        unresolved: The key and error of each failure to resolve an effect, oldest first.
         stops: The key and reason of each effect at which `recover` stopped, unless a later call continued past it.
         exit_error: The traceback, if the scenario called `sys.exit` with an error.
     """
@@ -49,9 +48,9 @@ class Trace(msgspec.Struct, frozen=True):
     crashed_at: str = ""
     points: list[bool] = []
     run_count: int = 0
-    untraced: list[str] = []
-    unresolved: list[tuple[_StoredKey, str]] = []
-    stops: list[tuple[_StoredKey, str]] = []
+    untraced: set[str] = set()
+    unresolved: list[tuple[StoredKey, str]] = []
+    stops: list[tuple[StoredKey, str]] = []
     exit_error: str = ""
 
 
@@ -69,14 +68,11 @@ class CrashInjector:
     def __init__(self, target: int | None, report: Callable[[str], None]) -> None:
         self._target = target
         self._report = report
-        self._points: list[bool] = []
+        self._trace = Trace()
         self._numbers = itertools.count(1)  # next() is atomic, so threads get distinct numbers
         self._visits: Counter[tuple[str, int]] = Counter()
         self._active_runs = 0
-        self._run_count = 0
-        self._untraced: set[str] = set()
-        self._unresolved: dict[_StoredKey, str] = {}
-        self._stops: dict[_StoredKey, tuple[int, str]] = {}
+        self._stops: dict[StoredKey, tuple[int, str]] = {}
 
     def start(self) -> None:
         """Start counting the crash points that this process passes. Forked children are not traced."""
@@ -93,14 +89,8 @@ class CrashInjector:
 
     def trace(self, exit_error: str) -> Trace:
         """Return a `Trace` of what the service under test has done so far."""
-        return Trace(
-            points=self._points,
-            run_count=self._run_count,
-            untraced=sorted(self._untraced),
-            unresolved=list(self._unresolved.items()),
-            stops=[(key, reason) for key, (_, reason) in self._stops.items()],
-            exit_error=exit_error,
-        )
+        stops = [(key, reason) for key, (_, reason) in self._stops.items()]
+        return msgspec.structs.replace(self._trace, stops=stops, exit_error=exit_error)
 
     def _on_step(self, when: str, request: object) -> None:
         name = step_name(request)
@@ -110,12 +100,12 @@ class CrashInjector:
         self._record_untraced_caller(inspect.currentframe())
         if name == "run":
             self._active_runs += 1 if when == "before" else -1
-            self._run_count += when == "before"
+            self._trace.run_count += when == "before"
         self._crash_point(f"{when} {name}", inspect.currentframe(), is_critical=True)
 
     def _on_log(self, event: str, fields: dict[str, Any]) -> None:
         if event == "effect_unresolved":
-            self._unresolved[fields["key"]] = f"{fields['reason']}, {fields['error']}"
+            self._trace.unresolved.append((fields["key"], f"{fields['reason']}, {fields['error']}"))
         if event in ("recovery_stopped", "recovery_settled") and fields["passed"]:
             self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > fields["cursor"]}
         if event == "recovery_stopped":
@@ -134,12 +124,12 @@ class CrashInjector:
     def _record_untraced_caller(self, frame: FrameType | None) -> None:
         while frame is not None and not _is_user_code(file := frame.f_code.co_filename):
             if _is_third_party(file) or (file == "<string>" and frame.f_back):  # not the `python -c` of a child
-                self._untraced.add(file)
+                self._trace.untraced.add(file)
                 return
             frame = frame.f_back
 
     def _crash_point(self, step: str, frame: FrameType | None, *, is_critical: bool) -> None:
-        self._points.append(is_critical)
+        self._trace.points.append(is_critical)
         if next(self._numbers) == self._target:
             self._report(f"{step} {_user_location(frame)}".strip())
             processes.kill_group(processes.current_group())
