@@ -1,5 +1,5 @@
 site_name: effect-journal
-site_description: An event-sourced journal and durable jobs for Python services that act on other systems
+site_description: An event-sourced journal for Python services, with effects that survive crashes
 docs_dir: docs
 strict: true
 exclude_docs: |
@@ -63,6 +63,12 @@ nav:
       - guarantees.md
       - comparison.md
       - glossary.md
+  - The event journal:
+      - Tutorial: event-journal/index.md
+      - event-journal/service.md
+      - event-journal/effects.md
+      - event-journal/state.md
+      - event-journal/compact.md
   - Writing jobs:
       - Tutorial: jobs/index.md
       - jobs/effects.md
@@ -94,21 +100,15 @@ nav:
       - production/performance.md
       - production/platforms.md
       - production/upgrade.md
-  - The event journal:
-      - Tutorial: event-journal/index.md
-      - event-journal/service.md
-      - event-journal/effects.md
-      - event-journal/state.md
-      - event-journal/compact.md
   - Reference:
       - reference/index.md
-      - reference/app.md
-      - reference/admin.md
       - reference/open.md
       - reference/operations.md
       - reference/effects.md
       - reference/recovery.md
       - reference/asyncio.md
+      - reference/app.md
+      - reference/admin.md
       - reference/values.md
       - reference/errors.md
       - reference/logs.md

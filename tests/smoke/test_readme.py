@@ -1,3 +1,4 @@
+import os
 import re
 import subprocess
 import sys
@@ -10,7 +11,8 @@ def test_first_example_is_killed_and_does_not_repeat_its_effect(disk_path: Path)
     example = re.search(r"```python.*?\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
     assert example is not None
     command = [sys.executable, "-c", example[1]]
+    crashing = os.environ | {"CRASH": "1"}
 
-    assert subprocess.call(command, cwd=disk_path) == (9 if sys.platform == "win32" else -9)
-    assert subprocess.check_output(command, cwd=disk_path, text=True) == "ch_1\n"
+    assert subprocess.call(command, cwd=disk_path, env=crashing) == (9 if sys.platform == "win32" else -9)
+    assert subprocess.check_output(command, cwd=disk_path, text=True) == "all orders are paid\n"
     assert (disk_path / "bank.txt").read_text() == "charged order-7\n"
