@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from playwright.sync_api import Browser
@@ -69,6 +70,16 @@ def fill(app: journal.App, clock: ManualClock) -> None:
     app.recover()
 
 
+def start_consumers(j: journal.Journal, clock: ManualClock, threads: ThreadPoolExecutor) -> None:
+    """Run one consumer that is up to date, and leave another one behind."""
+    first = j.append("payments", {"cents": 1200}, op_id="payment-311")
+    last = j.append("payments", {"cents": 4500}, op_id="payment-312")
+    j.save_cursor("revenue-report", first.position, stream="payments")
+    clock.advance(12)
+    threads.submit(j.consume, "invoices", intents=lambda _payment: [], stream="payments", start="beginning")
+    j.wait_for_cursor("invoices", last.position)
+
+
 def write_payment_history(path: pathlib.Path) -> None:
     """Record a payment that fails, times out and is resolved by an operator."""
     clock = ManualClock()
@@ -117,17 +128,19 @@ def main() -> None:
     clock = ManualClock()
     with (
         chromium() as browser,
+        ThreadPoolExecutor() as threads,
         contextlib.closing(journal.App(":memory:", clock=clock, concurrency=1)) as app,
         tempfile.TemporaryDirectory() as directory,
     ):
         fill(app, clock)
+        start_consumers(app.journal, clock, threads)
         with (
             app.worker(),
             serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
             browser.new_page(viewport={"width": 1200, "height": 856}) as page,
         ):
             page.goto(url)
-            page.screenshot(path=OUTPUT / "ui.png")
+            page.screenshot(path=OUTPUT / "ui.png", full_page=True)
         write_payment_history(pathlib.Path(directory) / "shop.journal")
         save_screenshot(browser, "show.png", terminal('journal show shop.journal ["charge",7]', directory, 150))
         save_screenshot(browser, "demo.png", terminal("journal demo --seed 7", directory, 82))

@@ -180,7 +180,7 @@ def logs(
         common.handle_errors(sqlite3.Error),
         contextlib.closing(sqlite3.connect("")) as database,
     ):
-        audit = LogAudit(j, database, as_json)
+        audit = LogAudit(j, database, lambda found: common.print_item(found, str(found), as_json))
         for file in files:
             with progress("reading logs", file.stat().st_size or None, hidden=as_json) as on_progress:
                 audit.read(file, on_progress)
@@ -200,14 +200,14 @@ def logs(
 
 
 class LogAudit:
-    """Prints and counts differences. It sorts the lines in a temporary database, so that its memory does not grow."""
+    """Reports and counts differences. It sorts the lines in a temporary database, so its memory does not grow."""
 
-    def __init__(self, j: Journal, database: sqlite3.Connection, as_json: bool) -> None:
+    def __init__(self, j: Journal, database: sqlite3.Connection, on_found: Callable[[Discrepancy], None]) -> None:
         self.lines = self.records = self.covered = self.findings = 0
         self._journal = j
         self._initial_head = j.head()  # The lines of later records may be written after their file was read.
         self._database = database
-        self._as_json = as_json
+        self._on_found = on_found
         self._has_info = False
         database.execute("CREATE TABLE lines (position, line)")
 
@@ -262,7 +262,7 @@ class LogAudit:
 
     def _report(self, discrepancy: Discrepancy) -> None:
         self.findings += 1
-        common.print_item(discrepancy, str(discrepancy), self._as_json)
+        self._on_found(discrepancy)
 
 
 def _is_warning(event: str, fields: Mapping[str, Any]) -> bool:

@@ -15,19 +15,22 @@ from rich import box
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress
 from rich.table import Column, Table
+from rich.text import Text
 
 import journal
 from journal._support import processes
-from journal.cli.common import EXIT_FOUND, AsJson, conclude, fail, handle_errors, print_json
+from journal.cli.common import EXIT_FOUND, AsJson, conclude, escape, fail, format_count, handle_errors, print_json
+from journal.cli.demo.checks import Checks, check_journal
 from journal.cli.demo.deliveries import generate_deliveries, read_deliveries
-from journal.cli.demo.service import SERVICES
+from journal.cli.demo.service import SERVICES, STREAMS
 from journal.cli.demo.trial import Result, ServiceError, Trial, run_trials
 
 _INTRODUCTION = """\
-Sending {deliveries} webhooks ({unique} unique) to three services (seed {seed}).
+Sending {deliveries} webhooks ({unique} unique) to four services (seed {seed}).
 Each service should perform one effect per webhook, and is killed {kills} times.
 
-  journal      records its intent before each effect, and recovers on restart
+  journal      appends each webhook, and recovers from a saved cursor on restart
+  app          submits each webhook as a durable job, in the same journal
   mark-after   no journal; marks a webhook as done after the effect
   mark-before  no journal; marks a webhook as done before the effect
 
@@ -78,7 +81,10 @@ def demo(
 ) -> None:
     """Kill a service at random and count duplicated and lost effects.
 
-    Compares a service that uses a journal with two that do not. Exits with 1 if the journal violates a guarantee.
+    Compares a service on the event journal and one on `App` with two that use no journal. Then verifies the journal and
+    audits the services' logs.
+
+    Exits with 1 if the journal violates a guarantee, is corrupt or contradicts the logs.
     """
     seed = random.randrange(1_000_000) if seed is None else seed
     with handle_errors():
@@ -96,23 +102,28 @@ def demo(
     with _process_settings(), _directory(keep) as directory:
         if not as_json:
             print(_INTRODUCTION.format_map(setup), flush=True)
+        location = location or str(directory / "demo.journal")
         trials = [
             Trial(service, directory, deliveries, seed=seed, kills=kills, location=location) for service in SERVICES
         ]
         try:
             with _progress(deliveries=len(deliveries), kills=kills) as on_progress:
-                results = run_trials(trials, on_progress)
-        except (ServiceError, OSError) as error:
+                run_trials(trials, on_progress)
+            with journal.open(location, readonly=True, create=False) as j:
+                checks = check_journal(j, [trial.log for trial in trials], kills * len(STREAMS))
+                results = {trial.service: trial.evaluate(j) for trial in trials}
+        except (ServiceError, journal.JournalError, OSError) as error:
             fail(f"demo with seed {seed} failed: {error}; use --keep to save the logs", EXIT_FOUND)
-    passed = not results["journal"].violations
+    problems = [f"{service}: {violation}" for service in STREAMS for violation in results[service].violations]
+    problems += checks.verify + checks.audit
     if as_json:
-        print_json({**setup, "passed": passed, "services": results})
+        print_json({**setup, "passed": not problems, "services": results, "checks": checks})
     else:
-        _print_results(results)
-    conclude(not passed)
+        _print_results(results, checks, problems)
+    conclude(bool(problems))
 
 
-def _print_results(results: dict[str, Result]) -> None:
+def _print_results(results: dict[str, Result], checks: Checks, problems: list[str]) -> None:
     columns = [Column(name, justify="right") for name in _COLUMNS]
     table = Table("service", "provider", *columns, box=box.SIMPLE, show_edge=False, padding=(0, 1, 0, 0))
     for service, result in results.items():
@@ -120,15 +131,21 @@ def _print_results(results: dict[str, Result]) -> None:
             cells = [(getattr(counts, name), style) for name, style in _COLUMNS.items()]
             table.add_row(service, kind, *(f"[{style}]{count}" if count else "0" for count, style in cells))
         table.add_section()
-    result = results["journal"]
-    if result.violations:
-        verdict = f"[bold red]FAIL[/]: with the journal, {', '.join(result.violations)}."
-    else:
-        uncertain = sum(counts.uncertain for counts in result.providers.values())
-        verdict = f"[bold green]PASS[/]: with the journal, 0 duplicated, 0 lost and {uncertain} uncertain after {result.kills} kills."
-    console = Console(highlight=False)
+    console = Console(highlight=False, soft_wrap=True)
     console.print(table)
-    console.print(f"\n{verdict}", soft_wrap=True)
+    console.print(
+        f"\nVerified the journal: {format_count(len(checks.verify), 'problem')}.\n"
+        f"Audited the logs of {checks.records:,} records: {format_count(len(checks.audit), 'contradiction')}, "
+        f"{format_count(checks.missing_lines, 'line')} lost to kills.\n"
+    )
+    if problems:
+        console.print("[bold red]FAIL[/]:", Text(escape("; ".join(problems))))
+    else:
+        uncertain = sum(counts.uncertain for service in STREAMS for counts in results[service].providers.values())
+        kills = sum(results[service].kills for service in STREAMS)
+        console.print(
+            f"[bold green]PASS[/]: with the journal, 0 duplicated, 0 lost and {uncertain} uncertain after {kills} kills."
+        )
 
 
 @contextlib.contextmanager

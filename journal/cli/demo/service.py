@@ -1,40 +1,84 @@
-"""The webhook service, implemented once with a journal and twice without.
+"""The webhook service, implemented on the event journal, on `App`, and twice without a journal.
 
 It runs as a subprocess and reads one delivery per line from stdin. It prints `ready` at startup, and acknowledges each
 delivery with `new` or `repeated`. After a kill, the sender resends the delivery that was not acknowledged.
 """
 
 import contextlib
+import logging
 import os
 import sys
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from journal import App, Handler, NotPerformed, Retry, current_attempt
+import journal
+from journal import App, Committed, Handler, Intent, Journal, NotPerformed, Retry, current_attempt
 from journal.cli.demo.deliveries import Delivery
 from journal.cli.demo.provider import Client, Kind, Request
 
-SERVICES = ("journal", "mark-after", "mark-before")
+SERVICES = ("journal", "app", "mark-after", "mark-before")
+STREAMS = {"journal": "webhooks", "app": "notify"}
+"""The stream of each service that uses the journal."""
+
+
+def run_with_journal(deliveries: Iterable[Delivery], client: Client, location: str) -> None:
+    """Finish the work of the previous process. Then append each delivery, acknowledge it and run its effect."""
+    # No lookup treats "not found" as "not performed", so a late request is safe without a grace period.
+    with journal.open(location, operation=Delivery, grace=0) as j:
+        run_effects(j, client)
+        for delivery in deliveries:
+            committed = j.append("webhooks", delivery, op_id=delivery.delivery)
+            print("repeated" if committed.repeated else "new", flush=True)
+            run_effects(j, client)
+
+
+def run_effects(j: Journal, client: Client) -> None:
+    """Complete the effects of the webhooks after the saved cursor, and save the new cursor."""
+    from_cursor = j.cursor("notifications")
+    settled = j.recover(from_cursor, intents=partial(intents, client), stream="webhooks", on_uncertain="accept")
+    j.save_cursor("notifications", settled, stream="webhooks")
+    if settled.stopped:  # The demo's providers never fail. A real service would try again later.
+        raise RuntimeError(f"recovery stopped: {settled.stopped}")
+
+
+def intents(client: Client, webhook: Committed) -> list[Intent]:
+    """Return the effect that a webhook should have, with the lookup that its provider supports."""
+    delivery_id = webhook.op_id
+    lookups = {
+        Kind.IDEMPOTENT: None,  # An interrupted request is sent again.
+        Kind.QUERYABLE: lambda _signal: client.call("find", Request(delivery_id)),
+        Kind.CANCELLABLE: lambda _signal: call(client, "cancel", delivery_id),
+    }
+    return [
+        Intent(
+            webhook.effect_key("notify"),
+            run=lambda: call(client, "perform", delivery_id),
+            reconcile=lookups[Kind.for_delivery(delivery_id)],
+        )
+    ]
+
+
+def call(client: Client, action: str, delivery_id: str) -> str:
+    """Perform or cancel the current attempt. Return the effect's receipt, or raise `NotPerformed` if it has none."""
+    receipt = client.call(action, Request(delivery_id, current_attempt().attempt))
+    if receipt is None:
+        raise NotPerformed("the attempt was cancelled")
+    return receipt
 
 
 def declare_handler(app: App, client: Client, retry: Retry) -> Handler[Delivery, None, None]:
     """Declare one effect for each kind of provider, and the handler that calls them."""
 
-    def call(action: str, delivery_id: str) -> str:
-        receipt = client.call(action, Request(delivery_id, current_attempt().attempt))
-        if receipt is None:
-            raise NotPerformed("the attempt was cancelled")
-        return receipt
-
     @app.effect(idempotent=True, retry=retry)
     def idempotent(delivery_id: str) -> str:
-        return call("perform", delivery_id)
+        return call(client, "perform", delivery_id)
 
     @app.effect(on_uncertain="continue", retry=retry)
     def queryable(delivery_id: str) -> str:
-        return call("perform", delivery_id)
+        return call(client, "perform", delivery_id)
 
     @queryable.reconcile
     def find(delivery_id: str) -> str | None:
@@ -42,11 +86,11 @@ def declare_handler(app: App, client: Client, retry: Retry) -> Handler[Delivery,
 
     @app.effect(retry=retry)
     def cancellable(delivery_id: str) -> str:
-        return call("perform", delivery_id)
+        return call(client, "perform", delivery_id)
 
     @cancellable.reconcile
     def cancel(delivery_id: str) -> str:
-        return call("cancel", delivery_id)
+        return call(client, "cancel", delivery_id)
 
     @app.handler(retry=retry)
     def notify(delivery: Delivery) -> None:
@@ -56,9 +100,8 @@ def declare_handler(app: App, client: Client, retry: Retry) -> Handler[Delivery,
     return notify
 
 
-def run_with_journal(deliveries: Iterable[Delivery], client: Client, location: str, kills: int) -> None:
+def run_with_app(deliveries: Iterable[Delivery], client: Client, location: str, kills: int) -> None:
     """Recover interrupted jobs. Then submit each delivery, acknowledge it and run its job."""
-    # No lookup treats "not found" as "not performed", so a late request is safe without a grace period.
     with contextlib.closing(App(location, concurrency=1, grace=0)) as app:
         notify = declare_handler(app, client, Retry(attempts=kills + 1))  # Every kill could hit the same job.
         app.recover()
@@ -98,11 +141,14 @@ def run_without_journal(deliveries: Iterable[Delivery], client: Client, director
 
 def main(service: str, directory: str, port: str, seed: str, kills: str) -> None:
     """Run one of `SERVICES` until stdin is closed."""
+    logging.basicConfig(level=logging.INFO)
     print("ready", flush=True)
     client = Client(int(port), int(seed))
     deliveries = (msgspec.json.decode(line, type=Delivery) for line in sys.stdin.buffer)
     if service == "journal":
-        run_with_journal(deliveries, client, os.environ["JOURNAL_URL"], int(kills))
+        run_with_journal(deliveries, client, os.environ["JOURNAL_URL"])
+    elif service == "app":
+        run_with_app(deliveries, client, os.environ["JOURNAL_URL"], int(kills))
     else:
         run_without_journal(deliveries, client, Path(directory), mark_first=service == "mark-before")
 

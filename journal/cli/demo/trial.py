@@ -13,10 +13,11 @@ from pathlib import Path
 
 import msgspec
 
-import journal
+from journal import Journal
 from journal._support import processes
 from journal.cli.demo.deliveries import Delivery
 from journal.cli.demo.provider import Kind, Provider, serve
+from journal.cli.demo.service import STREAMS
 
 STALL_SECONDS_MAX = 120.0
 """How long a service may produce no output. This exceeds all of the service's own timeouts."""
@@ -62,24 +63,26 @@ class Trial:
         *,
         seed: int,
         kills: int,
-        location: str | None,
+        location: str,
     ) -> None:
         self.service = service
         self.acknowledged = 0
         self.kills = 0
         self.last_output_at = time.monotonic()
+        self.log = directory / service / "service.log"
         self._directory = directory / service
-        self._location = location or str(self._directory / "journal")
+        self._location = location
         self._deliveries = deliveries
         self._seed = seed
         self._schedule = _schedule_kills(seed, kills=kills, deliveries=len(deliveries))
         self._durations = [0.03]  # Seconds per delivery, starting with an estimate.
         self._seen: set[str] = set()
         self._missed_repeats = 0
+        self._performed: dict[str, int] = {}
         self._process: subprocess.Popen[bytes] | None = None
         self._stopped = False
 
-    def run(self) -> Result:
+    def run(self) -> None:
         """Restart the service until it has handled every delivery. Raise `ServiceError` if it exits unexpectedly."""
         self._directory.mkdir()
         with contextlib.closing(Provider(self._directory / "provider.sqlite")) as provider:
@@ -88,7 +91,7 @@ class Trial:
                     self._run_process(port, kill)
                     self.kills += 1
                 self._run_process(port, None)
-            return self._evaluate(provider.counts())
+            self._performed = provider.counts()
 
     def stop(self) -> None:
         """Kill the service and prevent it from restarting."""
@@ -100,10 +103,13 @@ class Trial:
         arguments = map(str, (self.service, self._directory, port, self._seed, len(self._schedule)))
         # -P and PYTHONPATH prevent a journal.py in the working directory from shadowing the library.
         command = [sys.executable, "-P", "-m", "journal.cli.demo.service", *arguments]
-        env = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "JOURNAL_URL": self._location}
-        log = self._directory / "service.log"
+        env = os.environ | {
+            "PYTHONPATH": os.pathsep.join(sys.path),
+            "PYTHONIOENCODING": "utf-8",
+            "JOURNAL_URL": self._location,
+        }
         with (
-            log.open("ab") as stderr,
+            self.log.open("ab") as stderr,
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, env=env) as process,
         ):
             self._process = process
@@ -111,8 +117,10 @@ class Trial:
                 process.kill()
             self._feed(process, kill)
         if self._stopped or process.returncode != (processes.KILL_STATUS if kill else 0):
-            last_line = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
+            last_line = self.log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
             raise ServiceError(f"service {self.service!r} exited with status {process.returncode}: {last_line}")
+        # A kill can cut a line short, and the next process would continue that line.
+        os.truncate(self.log, self.log.read_bytes().rfind(b"\n") + 1)
 
     def _feed(self, process: subprocess.Popen[bytes], kill: tuple[int, float] | None) -> None:
         """Send one delivery at a time until the process is killed or has acknowledged all of them."""
@@ -141,26 +149,26 @@ class Trial:
         with contextlib.suppress(OSError):  # Closing retries a failed write.
             process.stdin.close()
 
-    def _evaluate(self, performed: dict[str, int]) -> Result:
+    def evaluate(self, j: Journal) -> Result:
+        """Compare the deliveries with the provider's counts and the journal, after `run` has returned."""
         ids = {delivery.delivery for delivery in self._deliveries}
         problems = {"redeliveries treated as new": self._missed_repeats}
         records = {}
-        if self.service == "journal":
-            with journal.open(self._location, readonly=True, create=False) as j:
-                records = {record.key[2]: record for record in j.effects()}  # key[2] is the op_id.
-                problems["missing or extra operations"] = abs(len(list(j.read("notify"))) - len(ids))
-                problems["unfinished effects"] = len(j.unfinished())
-                problems["problems found by verify"] = len(list(j.verify()))
+        if self.service in STREAMS:
+            stream = STREAMS[self.service]
+            records = {record.key[2]: record for record in j.effects(prefix=(stream,))}  # key[2] is the op_id.
+            problems["missing or extra operations"] = abs(j.sequence(stream) - len(ids))
+            problems["unfinished effects"] = len(j.unfinished(prefix=(stream,)))
         providers = {}
         for kind in Kind:
             sent = {key for key in ids if Kind.for_delivery(key) is kind}
-            received = sent & performed.keys()
+            received = sent & self._performed.keys()
             effects = {key: records[key] for key in sent if key in records}
             uncertain = {key for key, record in effects.items() if record.phase == "uncertain"}
             counts = providers[kind] = Counts(
                 sent=len(sent),
                 received=len(received),
-                duplicated=sum(performed[key] - 1 for key in received),
+                duplicated=sum(self._performed[key] - 1 for key in received),
                 lost=len(sent - received - uncertain),
                 uncertain=len(uncertain),
                 reconciled=sum((record.phase, record.via) == ("accepted", "reconcile") for record in effects.values()),
@@ -173,8 +181,8 @@ class Trial:
         return Result(self.kills, providers, [f"{count} {problem}" for problem, count in problems.items() if count])
 
 
-def run_trials(trials: Sequence[Trial], on_progress: Callable[[Trial], None]) -> dict[str, Result]:
-    """Run trials concurrently and return their results by service. No subprocess outlives the call.
+def run_trials(trials: Sequence[Trial], on_progress: Callable[[Trial], None]) -> None:
+    """Run trials concurrently. No subprocess outlives the call.
 
     Raises:
         ServiceError: A service exited unexpectedly or stopped responding.
@@ -191,7 +199,6 @@ def run_trials(trials: Sequence[Trial], on_progress: Callable[[Trial], None]) ->
                         future.result()  # Propagate a failure without waiting for the other trials.
                     elif time.monotonic() - trial.last_output_at > STALL_SECONDS_MAX:
                         raise ServiceError(f"service {trial.service!r} did not respond for {STALL_SECONDS_MAX:.0f} s")
-            return {trial.service: future.result() for future, trial in futures.items()}
         finally:
             for trial in trials:
                 trial.stop()

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -37,16 +38,18 @@ def test_killed_service_duplicates_and_loses_nothing(
     (report,) = run_json("demo", "--input", input_path, "--seed", 3, "--kills", 6, "--journal", location)
 
     with journal.open(location, readonly=True) as j:
-        assert j.stats().effects == 18
+        assert j.stats().effects == 36
+        assert j.cursor("notifications") >= max(webhook.position for webhook in j.read("webhooks"))
     assert report["passed"], report
     assert (report["deliveries"], report["unique"], report["seed"]) == (20, 18, 3)
-    assert [result["kills"] for result in report["services"].values()] == [6, 6, 6]
-    providers = report["services"]["journal"]["providers"]
-    assert sum(counts["sent"] for counts in providers.values()) == 18
-    for kind, counts in providers.items():
-        assert counts["received"] + counts["uncertain"] >= counts["sent"] > 0
-        assert (counts["duplicated"], counts["lost"]) == (0, 0)
-        assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
+    assert [result["kills"] for result in report["services"].values()] == [6, 6, 6, 6]
+    for service in ("journal", "app"):
+        providers = report["services"][service]["providers"]
+        assert sum(counts["sent"] for counts in providers.values()) == 18
+        for kind, counts in providers.items():
+            assert counts["received"] + counts["uncertain"] >= counts["sent"] > 0
+            assert (counts["duplicated"], counts["lost"]) == (0, 0)
+            assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
 
 
 def test_output_ends_with_one_table_and_a_verdict(
@@ -59,11 +62,12 @@ def test_output_ends_with_one_table_and_a_verdict(
 
     assert result.exit_code == 0, result.output
     assert result.stdout.count("received") == 1
+    assert "0 contradictions, 0 lines lost to kills" in result.stdout
     assert result.stdout.endswith("\nPASS: with the journal, 0 duplicated, 0 lost and 0 uncertain after 0 kills.\n")
-    assert run_json("store", "stats", "kept/journal/journal")[0]["effects"] == 18
+    assert run_json("store", "stats", "kept/demo.journal")[0]["effects"] == 36
 
 
-@pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 2), (0, "lost", 3)])
+@pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 4), (0, "lost", 6)])
 def test_duplicated_or_lost_effects_fail_the_demo(
     input_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, violation: str, providers: int
 ) -> None:
@@ -82,13 +86,48 @@ def test_duplicated_or_lost_effects_fail_the_demo(
     assert (result.exit_code, verdict[:4], verdict.count(violation)) == (1, "FAIL", providers)
 
 
+@pytest.mark.parametrize(
+    "file, old, new, kills, status, expected",
+    [
+        ("journal/service.log", rb".*effect_accepted.*", b"", 1, 0, r"0 contradictions, [1-9]\d* lines? lost"),
+        ("journal/service.log", rb".*effect_accepted.*", b"", 0, 1, "FAIL: more log lines are missing"),
+        ("app/service.log", b"effect_accepted", b"effect_failed", 1, 1, "FAIL: .* the log has effect_failed"),
+        ("demo.journal/data.mdb", b"original", b"tampered", 0, 1, "Verified the journal: [1-9]"),
+    ],
+    ids=["line lost to a kill", "line lost without a kill", "contradiction", "corruption"],
+)
+def test_damage_fails_the_demo_unless_a_kill_explains_it(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    file: str,
+    old: bytes,
+    new: bytes,
+    kills: int,
+    status: int,
+    expected: str,
+) -> None:
+    def run_and_damage(*arguments: Any) -> None:
+        trial.run_trials(*arguments)
+        path = tmp_path / "kept" / file
+        path.write_bytes(re.sub(old, new, path.read_bytes()))
+
+    monkeypatch.setattr("journal.cli.demo.command.run_trials", run_and_damage)
+    (tmp_path / "input").write_text('{"delivery": "a", "event": "push", "payload": "original"}')
+
+    result = run("demo", "--input", tmp_path / "input", "--kills", kills, "--seed", 3, "--keep", tmp_path / "kept")
+
+    assert result.exit_code == status, result.output
+    assert re.search(expected, result.stdout), result.output
+
+
 def test_unexpected_exit_is_reported_with_the_seed(input_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Provider, "perform", lambda *_: None)
 
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
     assert result.exit_code == 1
-    assert "seed 3 failed: service 'journal' exited with status 1: journal.errors." in result.stderr
+    assert re.search(r"seed 3 failed: service '(journal|app)' exited with status 1: \S+Error", result.stderr)
 
 
 def test_unresponsive_service_fails_the_demo(monkeypatch: pytest.MonkeyPatch) -> None:
