@@ -39,7 +39,9 @@ OPERATOR: Final[dict[str, Any]] = {"actor": "operator", "reason": "simulation"}
 IMPORTS: Final = {"datetime": datetime, "Order": Order, "Retry": journal.Retry}
 JUMP_SECONDS_MAX: Final = 12 * HOUR
 FINISH_SECONDS_MAX: Final = 2 * DAY
-"""Once nothing is in their way, the jobs of an application finish within this time."""
+"""Once nothing is in its way, a job finishes within this time."""
+IDLE_SECONDS_MAX: Final = 30 * DAY
+"""Bounds the wait for a moment without jobs. A backlog shrinks slowly if the jobs of each tick last almost to the next."""
 
 
 class Release(NamedTuple):
@@ -338,10 +340,13 @@ class World(JumpingScheduler):
             self.resume(kind, name)
         if not any(set(process.handlers) == set(self.rules.handlers) for process in self.workers):
             self.deploy((None,), 0, True)
-        end = self.time + FINISH_SECONDS_MAX
+        start = self.time
         self.run(POLL_SECONDS)
         while (jobs := self.rules.unfinished()) or self.time < self.rules.watched_until:
+            oldest = min((job.submitted_at for job in jobs), default=self.time)
+            end = max(start, oldest) + FINISH_SECONDS_MAX
             self.rules.require(self.time < end, "every job finishes", *jobs)
+            self.rules.require(self.time < start + IDLE_SECONDS_MAX, "the application becomes idle", *jobs)
             self.repair()
             for job in jobs:
                 if job.reason == "message" and job.due_at is None and not job.messages:
