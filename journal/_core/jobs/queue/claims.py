@@ -156,11 +156,16 @@ class Queue:
         self.is_stale = False  # Another thread may call `invalidate` during the reads.
         read_sleepers = partial(reading.read_wake_times, handlers=self.handlers)
         # In this order, a job is found even if another worker fires its timer between the reads.
-        self._head, handlers, timers, self.wake_times, ready, self._listed = store.read_together(
-            reader, _read_head, self._read_handlers, _read_first_timer, read_sleepers, _read_ready, _read_worker_keys
+        self._head, handlers, self.next_timer_at, self.wake_times, ready, self._listed = store.read_together(
+            reader,
+            lambda each: each.head(),
+            self._read_handlers,
+            self._read_timer,
+            read_sleepers,
+            _read_ready,
+            _read_worker_keys,
         )
         self._note_handlers(handlers)
-        self._note_timer(timers)
         self._survey_lanes(ready, basis, reader)
 
     def share_with(self, workers: dict[int, WorkerRow]) -> None:
@@ -237,13 +242,12 @@ class Queue:
 
     def read_next_timer(self, reader: Reader) -> None:
         """Update `next_timer_at`."""
-        self._note_timer(_read_first_timer(reader))
+        self.next_timer_at = self._read_timer(reader)
 
-    def _note_timer(self, rows: list[Row[Any]]) -> None:
-        if rows:
-            self.next_timer_at = self._firing_time(int.from_bytes(rows[0].key[1:9]), rows[0].record.at)
-        else:
-            self.next_timer_at = TIME_MAX
+    def _read_timer(self, reader: Reader) -> int:
+        for row in store.checked(reader.scan(keys.TIMERS, keys.SLEEPERS, 1)):
+            return self._firing_time(int.from_bytes(row.key[1:9]), row.record.at)
+        return TIME_MAX
 
     def _firing_time(self, due_at: int, written_at: int) -> int:
         """Return when this worker should fire a timer.
@@ -302,9 +306,9 @@ class Queue:
         """Run the intake for one page of the next handler that needs it. Call this only if `needs_intake`."""
         name = next(iter(self.unadmitted))
         position = self.unadmitted.pop(name)
-        progress = yield from intake.admit(self._app.ctx, self.handlers[name])
-        if progress.has_more:
-            self.unadmitted[name] = position if progress.through < position else 0
+        through = yield from intake.admit(self._app.ctx, self.handlers[name])
+        if through is not None:
+            self.unadmitted[name] = position if through < position else 0
 
     def _read_submitted(self, position: int) -> None:
         """Note the streams that this process has appended to. `position` is as in `unadmitted`."""
@@ -597,14 +601,6 @@ def _note_cursor(backlog: Backlog, _: Round, result: Result) -> bool:
         backlog.forget()
         backlog.has_more = False
     return backlog.has_more  # The pages that were read may have had only cancelled jobs.
-
-
-def _read_head(reader: Reader) -> int:
-    return reader.head()
-
-
-def _read_first_timer(reader: Reader) -> list[Row[Any]]:
-    return list(store.checked(reader.scan(keys.TIMERS, keys.SLEEPERS, 1)))
 
 
 def _read_ready(reader: Reader, start: bytes = b"") -> list[Row[JobRecord]]:

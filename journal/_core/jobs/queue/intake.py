@@ -42,13 +42,6 @@ class NewJob(msgspec.Struct):
     error: str | None = None
 
 
-class Progress(msgspec.Struct, frozen=True):
-    """The result of `admit`: the position of the last operation that it has read."""
-
-    through: int
-    has_more: bool
-
-
 def register(ctx: Context, hooks: Hooks, handlers: Collection[HandlerSpec], effects: Effects) -> Steps[None]:
     """Save the new handlers and the new or changed effects. Raise `ValueError` and save none if a handler is invalid."""
     head = yield Read(lambda reader: reader.head())
@@ -223,8 +216,11 @@ def join_schedule_group(reader: Reader, job: NewJob, at: int) -> Write:
     return write
 
 
-def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
-    """Record one page of the jobs after a handler's cursor, and move the cursor. Run this under `sweep`."""
+def admit(ctx: Context, handler: HandlerSpec) -> Steps[int | None]:
+    """Record one page of the jobs after a handler's cursor, and move the cursor. Run this under `sweep`.
+
+    Return the position after which the next page starts, or `None` if nothing more can be recorded.
+    """
     # Every payload is needed here. Reading them with the page bounds its size.
     read = partial(
         reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS, may_omit=False
@@ -245,18 +241,18 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
             break
         jobs.append(prepare(ctx, handler, row, payload))
         jobs[-1].fields["order"] = order
-    has_more = through == page.through and not page.is_last
-    if not jobs and not obstacle and through <= page.cursor:
-        return Progress(page.through, has_more)
 
     def decide(reader: Reader, _: object) -> Write:
         writes = _place(reader, handler, jobs, now)
         return combine([*writes, *obstacle, save_cursor(handler, through, now)])
 
-    result = yield Decision(decide)
-    if isinstance(result, store.Conflict):
-        return Progress(page.cursor, has_more=True)
-    return Progress(page.through, has_more)
+    if jobs or obstacle or through > page.cursor:
+        result = yield Decision(decide)
+        if isinstance(result, store.Conflict):
+            return page.cursor
+    if through != page.through or page.is_last:
+        return None
+    return through
 
 
 def _place(reader: Reader, handler: HandlerSpec, jobs: list[NewJob], at: int) -> list[Write]:
