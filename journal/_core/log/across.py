@@ -27,14 +27,14 @@ class JobTarget(msgspec.Struct, frozen=True):
 
     Attributes:
         options: Returns what must be committed with an operation, given its index in the call.
-        check: Raises if those options have caused a conflict.
+        check: Takes the rows of a conflict, and raises if those options have caused it.
         notify: Wakes the workers of this process.
     """
 
     stream: str
     schema: Schema
     options: Callable[[OperationRecord, int], Write]
-    check: Callable[[Conflict], None]
+    check: Callable[[Mapping[bytes, object]], None]
     notify: Callable[[], None]
 
 
@@ -102,5 +102,5 @@ def _commit_with_jobs(
     reply: Receipt | Conflict = yield request_with(Write(guards, records))
     if isinstance(reply, Conflict):
         for target in jobs.values():
-            target.check(reply)
+            target.check(reply.rows)
     return reply

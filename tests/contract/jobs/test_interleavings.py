@@ -12,8 +12,8 @@ import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
 from journal._core.jobs.changes import cancelling
-from journal._core.jobs.model import topics
-from journal._core.jobs.queue import intake, schedules
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.queue import intake
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.running import calls, path as path_checks, waits
 from journal._core.jobs.running.calls import EffectInJob
@@ -157,7 +157,7 @@ def test_tick_waits_for_a_pause_that_begins_just_before_its_commit(
     if has_job:
         report.submit(datetime(2026, 1, 1, 0, 1, tzinfo=UTC), id="2026-01-01T00:01:00Z", delay=60)
     site.recover()
-    races.before(schedules, "_without_operation", lambda: site.admin.pause("handler", "report", **BY))
+    races.before(reading, "read_identities", lambda: site.admin.pause("handler", "report", **BY))
     site.recover(after=60)
     assert (len(list(app.jobs())), site.done) == (has_job, [])
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any
 
 from msgspec.structs import replace
 
 from journal import _store as store
 from journal._core.jobs.limits.limits import LimitStates
-from journal._core.jobs.model.reading import all_rows, find_handler
+from journal._core.jobs.model.reading import all_rows, check_saved, find_handler
 from journal._core.jobs.model.states import combine, supersede
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_choice
@@ -25,7 +25,10 @@ def set_paused(
     record = PauseRecord(kind, name, ctx.now(), state="paused" if is_paused else "active", actor=actor, note=note)
 
     def decide(reader: Reader, _: object) -> Write:
-        _check_saved(reader, kind, name)
+        if kind == "handler":
+            find_handler(reader, name)
+        else:
+            check_saved(kind, name, read_saved_effects(reader))
         (row,) = reader.get([keys.pause_key(kind, name)])
         if row is not None and position not in (None, row.position):
             return Write()
@@ -51,15 +54,6 @@ def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
     for count in counts.load(wanted):
         count.held_until = 0
     return counts.writes()
-
-
-def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) -> None:
-    if kind == "handler":
-        find_handler(reader, name)
-        return
-    names = read_saved_effects(reader)
-    if name not in names:
-        raise ValueError(f"unknown effect {name!r}; the journal has: {', '.join(names) or 'none'}")
 
 
 def replace_pause(row: Row[PauseRecord] | None, record: PauseRecord) -> Write:

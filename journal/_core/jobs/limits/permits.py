@@ -139,8 +139,7 @@ class Permit:
         rank = keys.limit_rank(self._priority, self.since, self._job or b"\xff")
         number = next(app.permits)
 
-        def take(reader: Reader, cache: dict[Any, Any]) -> Write:
-            counts = LimitStates.of(app, reader, cache)
+        def take(counts: LimitStates) -> None:
             counts.load(wanted, self._pause_key)
             if counts.rows[self._pause_key] and obeys_pause:
                 raise Delayed
@@ -152,9 +151,8 @@ class Permit:
                 if count.bounds.concurrency:
                     self._number = number  # Even a commit that raises may have been applied.
                     app.held_permits.add(number)
-            return combine(counts.writes())
 
-        return Decision(take, merges=True)
+        return changing_counts(app, take)
 
     def take(self) -> Steps[None]:
         """Apply `taker` to a step or a lookup, in a commit of its own, unless that would do nothing."""

@@ -21,7 +21,7 @@ from journal._core import tombstones
 from journal._core.effects.ledger import row_keys
 from journal._core.log.cursors import HANDLER_PREFIX
 from journal._core.log.schemas import decode_envelope
-from journal._core.log.streams import FIRST_EPOCH, epoch_of
+from journal._core.log.streams import FIRST_EPOCH, epoch_of, read_epoch
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, job_key, key_of
 from journal._format.records import CallRecord, HandlerRow, JobRecord, JobStatus
@@ -111,9 +111,14 @@ def read_handlers(reader: Reader) -> dict[str, HandlerRow]:
 def find_handler(reader: Reader, name: str) -> HandlerRow:
     """Read a saved handler. Raise `ValueError` if there is none."""
     handlers = read_handlers(reader)
-    if name not in handlers:
-        raise ValueError(f"unknown handler {name!r}; the journal has: {', '.join(handlers) or 'none'}")
+    check_saved("handler", name, handlers)
     return handlers[name]
+
+
+def check_saved(kind: str, name: str, saved: Collection[str]) -> None:
+    """Raise `ValueError` unless the name of a handler, effect or schedule is among the `saved` ones."""
+    if name not in saved:
+        raise ValueError(f"unknown {kind} {name!r}; the journal has: {', '.join(saved) or 'none'}")
 
 
 def read_listed_workers(reader: Reader) -> dict[int, records.WorkerRow]:
@@ -437,6 +442,14 @@ def read_payloads(reader: Reader, jobs: Sequence[Row[JobRecord]]) -> list[bytes]
         operation = found.get(key)
         payloads.append(tombstones.operation_of(operation).record.payload if operation else row.value)
     return payloads
+
+
+def read_identities(reader: Reader, stream: str, op_ids: Iterable[str]) -> dict[str, Row[Any]]:
+    """Read the operation or the tombstone of each ID that has one in the stream's current epoch."""
+    epoch = read_epoch(reader, stream).number
+    wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
+    found = get_all(reader, wanted.values())
+    return {op_id: row for op_id, key in wanted.items() if (row := found[key])}
 
 
 def read_calls(reader: Reader, job: JobRecord) -> list[Row[CallRecord]]:

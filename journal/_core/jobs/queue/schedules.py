@@ -21,7 +21,7 @@ from journal._core.log import append, restores
 from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
-from journal._core.log.streams import read_epoch, sequence_of
+from journal._core.log.streams import sequence_of
 from journal._core.requests import Context, Log, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import JobRecord, OperationRecord, ScheduleRecord, SubmissionRecord
@@ -157,8 +157,7 @@ def _moment(tick: int) -> datetime:
 def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | None) -> Steps[str | None]:
     """Add a tick for the current second, and return its ID. See `Admin.run_schedule`."""
     schedules = yield Read(read_schedules)
-    if name not in schedules:
-        raise ValueError(f"unknown schedule {name!r}; the journal has: {', '.join(schedules) or 'none'}")
+    reading.check_saved("schedule", name, schedules)
     stream, now = stream_of(name), ctx.now()
     (last,) = yield Read(lambda reader: reader.get([STREAMS + stream.encode()]))
     if position not in (None, last.position if last else 0):
@@ -373,8 +372,9 @@ class Ticker:
                 raise _ChangedError
             return result  # After any other conflict, `append` tries again with the stream's new epoch.
 
-        new = yield Read(partial(_without_operation, stream=handler.stream, ticks=ticks))
-        _, drafts = append.encode_operations(handler.schema, handler.stream, [(tick_id(t), _moment(t)) for t in new])
+        existing = yield Read(lambda reader: reading.read_identities(reader, handler.stream, map(tick_id, ticks)))
+        new = [(tick_id(tick), _moment(tick)) for tick in ticks if tick_id(tick) not in existing]
+        _, drafts = append.encode_operations(handler.schema, handler.stream, new)
         try:
             if drafts:
                 operations = append.Encoded(drafts, commit)
@@ -433,9 +433,3 @@ def _unless_held_back(
     if _is_held_back(reader, handler, spec):
         raise _ChangedError
     return request.decide(reader, cache) if isinstance(request, Decision) else request
-
-
-def _without_operation(reader: Reader, stream: str, ticks: list[int]) -> list[int]:
-    epoch = read_epoch(reader, stream).number
-    rows = reader.get([identity_key(stream, epoch, tick_id(tick)) for tick in ticks])
-    return [tick for tick, row in zip(ticks, rows, strict=True) if row is None]

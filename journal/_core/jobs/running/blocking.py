@@ -8,7 +8,7 @@ from typing import Final
 
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
-from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
+from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait
 from journal._core.jobs.running.cancellation import offer_cancellation
 from journal._core.jobs.running.execution import Execution
@@ -48,12 +48,10 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
             yield Block(open_call)
 
 
-def block_delayed(
-    execution: Execution, open_call: OpenCall, spec: CallSpec, permit: Permit, delayed: Delayed
-) -> Steps[None]:
+def block_delayed(execution: Execution, open_call: OpenCall, permit: Permit, delayed: Delayed) -> Steps[None]:
     """Act like `block` for a call that a limit or a pause has delayed."""
     permit.was_delayed = True
-    name = delayed.name() or spec.name
+    name = delayed.name() or permit.spec.name
     if delayed.count is None:
         wait = Wait(reason="paused", name=name, topics=(Topic.RESUMPTION + name.encode(),))
     else:

@@ -287,7 +287,7 @@ class Replay:
     def find_missing(
         self, open_call: OpenCall, calls: dict[CallId, CallRecord], patience: float, until: CallId | None = None
     ) -> Steps[Missing | None]:
-        """Wait until all `calls` are reached, which are `required` or `expected`. Otherwise return one that is missing.
+        """Wait until all `calls` are reached, such as the `required` ones. Otherwise return one that is missing.
 
         The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
         to reach the missing one. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
@@ -310,11 +310,8 @@ class Replay:
 
     def catch_up(self, open_call: OpenCall, until: CallId | None = None) -> Steps[None]:
         """Wait for the branches that may still reach a recorded call, or one that precedes the call `until`."""
-        while open_call.can_block and (call := self._first(self.unreached)) is not None and call_id(call) != until:
-            self._check()
-            if (open_call.is_main and call.is_main) or self._has_stalled(open_call, QUIET_SECONDS + call.age / 1e9):
-                return
-            yield from self._hold_back(open_call)
+        if open_call.can_block:
+            yield from self.find_missing(open_call, self.unreached, QUIET_SECONDS, until)
 
     def wait_for_calls(self, open_call: OpenCall, goes_first: Callable[[OpenCall], bool]) -> Steps[None]:
         """Wait until the other calls in progress for which `goes_first` is true have ended or are blocked."""

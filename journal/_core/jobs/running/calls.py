@@ -160,7 +160,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             if self.open_call.is_protected:
                 self._protect((yield self.call.read_state()))
             if not (self.permit.is_from_line and delayed.count):  # Otherwise another process was faster.
-                yield from block_delayed(execution, self.open_call, self.spec, self.permit, delayed)
+                yield from block_delayed(execution, self.open_call, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)
@@ -281,7 +281,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         self.open_call.is_protected = True
         result = yield from self.recorder.commit_intent(Update(self.record, fields), write, self.permit)
         self._has_run = isinstance(result, Receipt)
-        execution.note_started(self.open_call, self.spec, self.permit)
+        execution.note_started(self.open_call, self.permit)
         return result
 
     def confirm_start(self) -> Steps[None]:
@@ -297,14 +297,14 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome, even if the claim is lost. A crash must not separate it from a change of an argument."""
         if changed := self.open_call.changed_arguments:
-            return Recorder(self.app, self.call.ctx).record(self.record, write, changed_arguments=changed)
+            return Recorder(self.app).record(self.record, write, changed_arguments=changed)
         return super().commit_success(write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. The last one's negative answer is not recorded, so that `Job.retry` can repeat the effect."""
         self.execution.check()
         yield from self.take_permit()
-        self.execution.note_started(self.open_call, self.spec, self.permit)
+        self.execution.note_started(self.open_call, self.permit)
         try:
             with self.execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
                 answer = yield from self.ask(request)

@@ -71,7 +71,7 @@ class _CallOutsideJob(BaseCall[C]):
             arguments=arguments,
             has_excluded=spec.has_excluded,
         )
-        super().__init__(Recorder(app, call.ctx), call, spec, record, lambda: values)
+        super().__init__(Recorder(app), call, spec, record, lambda: values)
 
     def _store_failure(self, failure: Failure) -> Steps[None]:
         """Report a failed attempt. A storage error is ignored, because the caller should see the original exception."""
@@ -168,7 +168,7 @@ class BackgroundLookup(AppCall):
     """A worker's check of an effect that was called directly, or by a job that has finished."""
 
     def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, row: Row[CallRecord], values: Any) -> None:
-        super().__init__(Recorder(app, call.ctx), call, spec, row.record, values)
+        super().__init__(Recorder(app), call, spec, row.record, values)
         self._row = row
         self._resend_after: int | None = None
 

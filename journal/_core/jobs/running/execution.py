@@ -19,7 +19,7 @@ from journal._core.jobs.changes.endings import Ending
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.cache import CachedHistory, HistoryCache
-from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec, HandlerSpec
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
 from journal._core.jobs.running.branches import (
     NEW_OUTCOME,
     QUIET_SECONDS,
@@ -88,7 +88,8 @@ class Execution:
         may_wait_in_process: Whether the worker lets an effect wait for a limit as in `short_waits`.
         has_waited_in_process: Whether an effect has done so.
         is_waiting_in_process: Whether an effect is doing so now.
-        should_give_way: Whether such a wait releases the job, because the worker needs its slot.
+        should_give_way: Whether such a wait releases the job, because the worker needs its slot. It stays set for
+            the next wait, since a job whose waits all end at their first wake-up would otherwise never give way.
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
 
@@ -292,10 +293,10 @@ class Execution:
             self.last_seen = max(self.last_seen, position)
             return self.last_seen
 
-    def note_started(self, open_call: OpenCall, spec: CallSpec, permit: Permit) -> None:
+    def note_started(self, open_call: OpenCall, permit: Permit) -> None:
         """Note that an effect or step no longer waits for a limit or a pause, and has used the job's place in line."""
         self.replay.unblock(open_call)
-        if (spec.limits or permit.was_delayed) and set(self.job.awaited_limits) <= set(permit.counts()):
+        if (permit.spec.limits or permit.was_delayed) and set(self.job.awaited_limits) <= set(permit.counts()):
             self.limited_since = 0
 
     def defers_cancellation(self, open_call: OpenCall) -> bool:

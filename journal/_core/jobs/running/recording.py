@@ -17,7 +17,7 @@ from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.jobs.running.branches import CallId, OpenCall, call_id, first_position
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.reuse import despite_retention
-from journal._core.requests import Context, Log, Pause, Steps, Suspended
+from journal._core.requests import Log, Pause, Steps, Suspended
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
 from journal._store import Conflict, Decision, Receipt, Row, Write, index_keys
@@ -40,16 +40,14 @@ class Recorder:
     """Writes the records of a direct call. `JobRecorder` extends it for jobs.
 
     Attributes:
-        ctx: The app's context.
         calls: The last known record of each call.
         claim: The claim of the job, or `None` for a direct call.
     """
 
     claim: Row[JobRecord] | None = None
 
-    def __init__(self, app: AppContext, ctx: Context) -> None:
+    def __init__(self, app: AppContext) -> None:
         self.app = app
-        self.ctx = ctx
         self.calls: dict[CallId, Row[CallRecord]] = {}
 
     def remember(self, row: Row[CallRecord]) -> None:
@@ -79,7 +77,7 @@ class Recorder:
 
     def build(self, updates: Sequence[Update]) -> Write:
         """Return the write that applies updates. Pass the result of its commit to `note_result`."""
-        at, writes = self.ctx.now(), []
+        at, writes = self.app.ctx.now(), []
         for update in updates:
             row = self.calls.get(call_id(update.call)) or Row(b"", 0, update.call)
             writes.append(supersede(row, at, **{"first": first_position(row), "traceback": None, **update.fields}))
@@ -101,7 +99,7 @@ class Recorder:
 
     def commit_intent(self, update: Update, write: Write, permit: Permit) -> Steps[Receipt | Conflict]:
         """Commit an effect's intent with its call and its limits. Raise `Delayed` if it may not start now."""
-        restored_at = self.ctx.store.restored_at
+        restored_at = self.app.ctx.store.restored_at
         for _ in range(_GUESSES_MAX if permit.spec.limits else 1):
             if (guess := (yield from permit.guessed_write())) is None:
                 break
@@ -116,7 +114,7 @@ class Recorder:
 
     def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:
         """Log a failed attempt and pass it to the `on_error` hooks. Return the `CallRecord` fields that store it."""
-        redact = self.ctx.redact
+        redact = self.app.ctx.redact
         fields = {"error": error_text(error, redact), "traceback": traceback_text(error, redact)}
         subject: dict[str, Any] = {call.kind: call.name, "key": decode_key(call.key)}
         if self.claim is not None:
@@ -149,7 +147,7 @@ class JobRecorder(Recorder):
         check_claim: Callable[[Row[JobRecord] | None], None],
         before_write: Callable[[], None],
     ) -> None:
-        super().__init__(app, app.ctx)
+        super().__init__(app)
         self.claim = claim
         self.restored_at = app.ctx.store.restored_at
         self.calls = history.calls
@@ -200,7 +198,9 @@ class JobRecorder(Recorder):
             raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
         try:
             return (
-                yield from despite_retention(self.ctx, call, attempt, is_new=not known, before_write=self._before_write)
+                yield from despite_retention(
+                    self.app.ctx, call, attempt, is_new=not known, before_write=self._before_write
+                )
             )
         except errors.EffectPrunedError as error:
             self.pin(call, "pruned", None, error.position)

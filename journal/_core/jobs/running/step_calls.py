@@ -59,7 +59,7 @@ class StepInJob(CallInJob[StepCall]):
         try:
             return (yield from self.permit.releasing(self.call.settle(self, is_new=is_new)))
         except Delayed as delayed:
-            yield from block_delayed(self.execution, self.open_call, self.spec, self.permit, delayed)
+            yield from block_delayed(self.execution, self.open_call, self.permit, delayed)
         except CallbackError as wrapper:
             yield from self._after_failure(wrapper.error)
         except TypeError as error:  # The result cannot be stored.
@@ -106,7 +106,7 @@ class StepInJob(CallInJob[StepCall]):
         yield from execution.confirm_claim()
         if self.spec.limits or self.budget.current().throttled_for:
             yield from self.permit.take()
-        execution.note_started(self.open_call, self.spec, self.permit)
+        execution.note_started(self.open_call, self.permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call. A step that has changed an argument has to run again."""

@@ -27,7 +27,6 @@ from journal._core.log.across import JobTarget
 from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
-from journal._core.log.streams import read_epoch
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
@@ -74,9 +73,11 @@ class Submitter(msgspec.Struct, frozen=True):
     def _retired_key(self) -> bytes:
         return keys.RETIRED + self.handler.name.encode()
 
-    def _check_not_retired(self, conflict: Conflict) -> None:
-        if conflict.rows[self._retired_key]:
-            raise _retired(self.handler)
+    def _check_not_retired(self, rows: Mapping[bytes, object]) -> None:
+        if rows[self._retired_key]:
+            raise ValueError(
+                f"handler {self.handler.name!r} is retired, so nothing would run the job; submit to another handler"
+            )
 
     def _encode(self, items: Sequence[Item]) -> _Drafts:
         return append.encode_operations(self.schema, self.handler.stream, items)[1]
@@ -99,7 +100,7 @@ class Submitter(msgspec.Struct, frozen=True):
                 own = parent.recorder.build(updates)
             result: Receipt | Conflict = yield request_with(combine([options, own]))
             if isinstance(result, Conflict):
-                self._check_not_retired(result)
+                self._check_not_retired(result.rows)
             if parent is not None:
                 parent.recorder.note_result(own, result)
                 if isinstance(result, Conflict) and self.ctx.forgetter:
@@ -146,9 +147,8 @@ class Submitter(msgspec.Struct, frozen=True):
         """Return the entries with which `Handler.submit_all` enqueues operations."""
         not_before = self._end_of(delay)
         drafts = self._encode(items)
-        (retired,) = yield Read(lambda reader: reader.get([self._retired_key]), basis=set())
-        if retired:
-            raise _retired(self.handler)
+        rows = yield Read(partial(reading.get_all, wanted=[self._retired_key]), basis=set())
+        self._check_not_retired(rows)
         return [
             OutboxRow(
                 stream=self.handler.stream,
@@ -186,7 +186,7 @@ class Submitter(msgspec.Struct, frozen=True):
     ) -> Steps[list[int]]:
         """Act like `submit` in a job. A replay writes nothing."""
         drafts = self._encode(items)
-        calls, replayed = yield from self.keep_to_path(execution, open_call, drafts)
+        calls, replayed = yield from self._keep_to_path(execution, open_call, drafts)
         new = {op_id: draft for op_id, draft in drafts.items() if op_id not in replayed}
         if new:
             execution.stop_if_dry()
@@ -210,7 +210,7 @@ class Submitter(msgspec.Struct, frozen=True):
         A replay enqueues those that have not reached the log, in case of a rollback. An entry for one that has could be
         drained after this job has finished and the ID is forgotten, and would then run again.
         """
-        calls, _ = yield from self.keep_to_path(execution, open_call, self._encode(items))
+        calls, _ = yield from self._keep_to_path(execution, open_call, self._encode(items))
         execution.stop_if_dry()
         new = {op_id: call for op_id, call in calls.items() if execution.history.record_of(call) is None}
         if new:
@@ -226,13 +226,13 @@ class Submitter(msgspec.Struct, frozen=True):
         """Forget those of some IDs whose `forget_after` has passed, as `append` does before it uses an ID."""
         forgetter = self.ctx.forgetter
         while forgetter is not None and op_ids:
-            rows = yield Read(partial(_read_identities, stream=self.handler.stream, op_ids=op_ids))
+            rows = yield Read(partial(reading.read_identities, stream=self.handler.stream, op_ids=op_ids))
             op_ids = []
             for op_id, row in rows.items():
                 if (yield from forgetter.forget_id(row, None)):
                     op_ids.append(op_id)
 
-    def keep_to_path(
+    def _keep_to_path(
         self, execution: Execution, open_call: OpenCall, drafts: _Drafts
     ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
         """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
@@ -286,17 +286,5 @@ def _epoch_of(execution: Execution, call: CallRecord) -> int:
 
 def _read_operations(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, OperationRecord]:
     """Read those of some operations that exist, by ID."""
-    rows = _read_identities(reader, stream, op_ids)
+    rows = reading.read_identities(reader, stream, op_ids)
     return {op_id: tombstones.operation_of(row).record for op_id, row in rows.items()}
-
-
-def _read_identities(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, store.Row[Any]]:
-    """Read the operation or the tombstone of each ID that has one."""
-    epoch = read_epoch(reader, stream).number
-    wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
-    found = reading.get_all(reader, wanted.values())
-    return {op_id: row for op_id, key in wanted.items() if (row := found[key])}
-
-
-def _retired(handler: HandlerSpec) -> ValueError:
-    return ValueError(f"handler {handler.name!r} is retired, so nothing would run the job; submit to another handler")

@@ -430,9 +430,8 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
         and row.record.operation >= own.operation
         and row.record.status in UNFINISHED
     ]
-    for row in later:
-        if row.record.operation == own.operation:
-            raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself; remove that wait"))
+    if any(row.record.operation == own.operation for row in later):
+        raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself; remove that wait"))
     if not own.order or not later:
         return
     payloads = yield Read(partial(reading.read_payloads, jobs=later))
