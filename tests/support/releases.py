@@ -14,7 +14,7 @@ from typing import Any
 
 import journal
 from journal.testing import ManualClock
-from tests.support import postgres
+from tests.support import cli, postgres
 
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 STORES = ("lmdb", "postgres")
@@ -87,6 +87,9 @@ def _write(fixture: Fixture, server: str, work: Path) -> None:
     program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
     location = str(work / "data") if fixture.store == "lmdb" else postgres.with_schema(server, SCHEMA)
     (work / "provider.jsonl").touch()
+    if fixture.name == "migrated":
+        Fixture("v0.4", "jobs", fixture.store).load(location, work)
+        assert cli.run("store", "migrate", location).exit_code == 0
     run_program(program, "start", fixture.name, location, work)
     fixture.write("provider.jsonl", (work / "provider.jsonl").read_bytes())
     if fixture.name == "backup":

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shutil
+import tomllib
 from collections import Counter
 from datetime import timedelta
 from pathlib import Path
@@ -19,14 +20,22 @@ from tests.integration.releases.edits import EDITS
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
+VERSION = tomllib.loads((RELEASES.parents[2] / "pyproject.toml").read_text())["project"]["version"]
 CHECKSUMS = {"v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0"}
 
+
+def as_parameter(fixture: Fixture) -> Any:
+    """Mark a fixture. One of the current release runs nightly if it repeats the work of an earlier release."""
+    marks = [getattr(pytest.mark, fixture.store)]
+    is_current = f"v{VERSION}".startswith(f"{fixture.release}.")
+    namesakes = list(RELEASES.glob(f"v*/{fixture.store}/{fixture.name}"))
+    if is_current and (len(namesakes) > 1 or fixture.name == "migrated"):
+        marks.append(pytest.mark.slow(nightly=True))
+    return pytest.param(fixture, id=f"{fixture.release}-{fixture.name}-{fixture.store}", marks=marks)
+
+
 FIXTURES = [
-    pytest.param(
-        Fixture(release, directory.name, store),
-        id=f"{release}-{directory.name}-{store}",
-        marks=getattr(pytest.mark, store),
-    )
+    as_parameter(Fixture(release, directory.name, store))
     for release in CHECKSUMS
     for store in STORES
     for directory in sorted((RELEASES / release / store).glob("*/"))
@@ -35,7 +44,7 @@ FIXTURES = [
 
 def edited_program(release: str, directory: Path) -> Path:
     shutil.copytree(RELEASES / release / "program", directory)
-    for edit in EDITS[release]:
+    for edit in EDITS.get(release, []):
         source = (directory / edit.file).read_text()
         assert source.count(edit.old) == 1, edit
         (directory / edit.file).write_text(source.replace(edit.old, edit.new))
