@@ -44,7 +44,9 @@ def distant(cluster: postgres.Cluster, milliseconds: float) -> Iterator[str]:
         process = get_context("forkserver").Process(target=_relay, args=(listener, cluster.port, milliseconds / 1000))
         process.start()
         try:
-            yield cluster.url.replace(f":{cluster.port}/", f":{listener.getsockname()[1]}/")
+            url = cluster.url.replace(f":{cluster.port}/", f":{listener.getsockname()[1]}/")
+            postgres.connect(url, connect_timeout=120).close()  # Wait until the relay has started.
+            yield url
         finally:
             process.kill()
             process.join()
