@@ -23,9 +23,10 @@ from benchmarks.fleet import server_cpu_seconds
 from benchmarks.jobs import SLEEP_SECONDS, THREADS, Service
 from journal._core.jobs.model.reading import JobName, find_job, handler_cursor_key, read_calls
 from journal._format.job_index import key_of
-from journal._format.records import PRECEDING, CursorRow, LabelRecord
+from journal._format.records import CursorRow, JobRecord, LabelRecord
+from journal._format.tables import index_keys
 from journal._runtime.handle import import_postgres
-from journal._store import Write, encode
+from journal._store import Store, Write, encode
 from journal.admin import Admin
 from tests.support import postgres
 
@@ -76,19 +77,35 @@ def build(path: Path | str, *, has_labels: bool = False, **counts: int) -> None:
             timers = [row.record for row in read_calls(store, model) if row.record.kind == "wait"]
             for start in range(REAL_JOBS, count, BATCH):
                 records: list[Any] = []
+                sleepers = []
                 for op in j.append_all("orders", [(f"{order}-{n:07}", order) for n in range(start, count)[:BATCH]]):
                     at = time.time_ns()
                     own = {"op_id": op.op_id, "operation": op.position, "submitted_at": at, "at": at}
-                    job = replace(model, **own, previous=PRECEDING if timers else 0)
+                    job = replace(model, **own, previous=0)
                     if has_labels:
                         labels = (("customer", f"cus-{op.sequence // JOBS_PER_CUSTOMER}"), ("shop", "main"))
                         records.append(LabelRecord("fulfil", "orders", 1, op.op_id, at, 0, labels))
                         job = replace(job, labels=labels)
                     if timers:  # A job without an earlier record would not look for its timer.
                         records += [replace(timers[0], job=key_of(job)), replace(claim, **own)]
-                    records.append(job)
+                        sleepers.append(job)
+                    else:
+                        records.append(job)
                 cursor = encode(CursorRow(records[-1].operation, "orders", time.time_ns()))
                 run_steps(write for write in [Write({}, records, [(handler_cursor_key("fulfil"), cursor)])])
+                if sleepers:
+                    run_steps(write for write in [_suspension(store, sleepers)])
+
+
+def _suspension(store: Store, sleepers: list[JobRecord]) -> Write:
+    """Return a write that supersedes stored claims. A sleeping job is indexed by the position of its claim."""
+    records = []
+    deleted = []
+    for job in sleepers:
+        claim = find_job(store, JobName("fulfil", job.op_id))
+        records.append(replace(job, previous=claim.position))
+        deleted += [(key, None) for key in index_keys(claim.record)]
+    return Write({}, records, deleted)
 
 
 def _check_copies(path: Path) -> None:
