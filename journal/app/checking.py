@@ -18,7 +18,7 @@ from journal._core.jobs.running.execution import CODE_REASONS, Execution
 from journal._format.job_index import topics_of
 from journal._format.records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row
-from journal.app.session import Session, SessionOpener
+from journal.app.session import Session
 from journal.app.worker.runner import Runner
 from journal.values import Finding
 
@@ -26,9 +26,8 @@ _THREADS: Final = 8
 """Trials at once. One may have to wait for a second for a branch that never arrives."""
 
 
-def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) -> list[Finding]:
+def check(session: Session, progress: Callable[[int, int], object] | None) -> list[Finding]:
     """Return the problems of the handlers, and then those of the jobs in log order."""
-    session = opener.get()
     findings = list(_check_handlers(session))
     jobs = [
         row
@@ -40,7 +39,7 @@ def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) 
             page = jobs[start : start + PAGE_RECORDS]
             payloads = reading.read_payloads(session.ctx.store, page)
             trials = [
-                pool.submit(contextvars.copy_context().run, partial(_check_job, opener, session, row, payload))
+                pool.submit(contextvars.copy_context().run, partial(_check_job, session, row, payload))
                 for row, payload in zip(page, payloads, strict=True)
             ]
             for row, payload, trial in zip(page, payloads, trials, strict=True):
@@ -67,7 +66,7 @@ def _check_handlers(session: Session) -> Iterator[Finding]:
             yield Finding("handlers", None, str(error), kind="invalid", handler=handler.name)
 
 
-def _check_job(opener: SessionOpener, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
+def _check_job(session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
     job = row.record
     error = intake.find_error(session.ctx, session.app.handlers[job.handler], row, payload)
     stranded = None
@@ -75,7 +74,7 @@ def _check_job(opener: SessionOpener, session: Session, row: Row[JobRecord], pay
         ending = Ending(event="park", reason="invalid-operation", error=error)
     else:
         claim = Claim(row, payload, has_history=bool(row.position))
-        runner = Runner(opener, session, claim, lambda: False, is_dry=True)
+        runner = Runner(session, claim, lambda: False, is_dry=True)
         if runner.is_async:
             asyncio.run_coroutine_threadsafe(runner.run_async(), session.background_loop()).result()
         else:

@@ -63,7 +63,6 @@ class JobScope(msgspec.Struct):
         is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
     """
 
-    opener: SessionOpener
     session: Session
     execution: Execution
     pid: int
@@ -88,7 +87,7 @@ class JobScope(msgspec.Struct):
                 time.sleep(_LOOP_PAUSE_SECONDS)
             raise self._suspension()
         steps = self._enter(build, open_call)
-        token = _current.set(_InsideCall(self.opener, self.execution, self))
+        token = _current.set(_InsideCall(self.session, self.execution, self))
         try:
             return self._unwrap(self.session.run(steps))
         finally:
@@ -107,7 +106,7 @@ class JobScope(msgspec.Struct):
         defers = functools.partial(execution.defers_cancellation, open_call)
         execution.running.add(open_call)  # The generator starts in a later iteration of the loop.
         try:
-            with setting(_current, _InsideCall(self.opener, execution, self)), self.all_tasks.calling():
+            with setting(_current, _InsideCall(self.session, execution, self)), self.all_tasks.calling():
                 return self._unwrap(await self.session.runtime.driver().run_detached(steps, defers))
         except asyncio.CancelledError:
             open_call.is_cancelled = True
@@ -208,7 +207,7 @@ class JobScope(msgspec.Struct):
 class _InsideCall(msgspec.Struct, frozen=True):
     """Marks the code of an effect, step or lookup of a job."""
 
-    opener: SessionOpener
+    session: Session
     execution: Execution
     scope: JobScope
 
@@ -230,7 +229,7 @@ def enter_job(scope: JobScope) -> None:
 def job_scope(opener: SessionOpener) -> JobScope | None:
     """Return the current job's scope, if the job belongs to this app."""
     scope = _current.get()
-    if isinstance(scope, JobScope) and scope.opener is opener and scope.pid == os.getpid():
+    if isinstance(scope, JobScope) and scope.session.registry is opener.registry and scope.pid == os.getpid():
         return scope
     return None
 
@@ -252,7 +251,11 @@ def acting_scope(opener: SessionOpener) -> JobScope | None:
 def calling_scope(opener: SessionOpener) -> JobScope | None:
     """Return the scope of the job whose effect, step or lookup is running, if the job belongs to this app."""
     current = _current.get()
-    if isinstance(current, _InsideCall) and current.opener is opener and current.scope.pid == os.getpid():
+    if (
+        isinstance(current, _InsideCall)
+        and current.session.registry is opener.registry
+        and current.scope.pid == os.getpid()
+    ):
         return current.scope
     return None
 
@@ -260,7 +263,7 @@ def calling_scope(opener: SessionOpener) -> JobScope | None:
 def caller_root(session: Session) -> int:
     """Return the `JobRecord.root` for work that the current code starts, even in an effect, a step or a hook."""
     current = _current.get()
-    if current is None or current.opener.registry is not session.registry:
+    if current is None or current.session.registry is not session.registry:
         return 0
     job = current.execution.job
     return job.root or job.operation
@@ -300,7 +303,7 @@ def reject_in_job(opener: SessionOpener, method: str) -> None:
 def reject_in_call(opener: SessionOpener, method: str) -> None:
     """Raise `RuntimeError` inside an effect, step or lookup of a job."""
     current = _current.get()
-    if isinstance(current, _InsideCall) and current.opener is opener:
+    if isinstance(current, _InsideCall) and current.session.registry is opener.registry:
         raise mark_misuse(
             RuntimeError(
                 f"{method} inside an effect or step would hold a worker's slot and could deadlock; "

@@ -111,8 +111,7 @@ class Dispatcher:
     def _make_everything_due(self, services: Services) -> None:
         services.queue.invalidate()
         for service in services.all:
-            if service.interval < math.inf:
-                service.due_at = -math.inf
+            service.due_at = -math.inf
 
     def _summary(self, services: Services) -> Recovered:
         streams = {name: handler.stream for name, handler in services.queue.handlers.items()}
@@ -309,7 +308,7 @@ class Dispatcher:
         with session.claim_lock:
             outcome = session.run(steps)
             for claim in outcome.claims:
-                runner = Runner(self._opener, session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
+                runner = Runner(session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
                 runner.execution.may_wait_in_process = slots.concurrency > 1
                 work = runner.run_async if runner.is_async else runner.run
                 slots.add(Task(session, claim.row.position, work, runner.is_async, runner))
