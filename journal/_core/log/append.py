@@ -55,22 +55,11 @@ class NewOperation(msgspec.Struct, eq=False, gc=False):
     may_be_job: bool
 
 
-class Encoded(msgspec.Struct, frozen=True):
-    """Operations for `append` that are already encoded, by op_id, and the function that commits them.
-
-    `parent` is the job that submits them, if any.
-    """
-
-    drafts: dict[str, Draft]
-    commit: Commit
-    parent: JobRecord | None = None
-
-
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     ctx: Context,
     hooks: Hooks,
     stream: str,
-    operations: Iterable[tuple[str | UUID, Any]] | Encoded,
+    operations: Iterable[tuple[str | UUID, Any]],
     actor: str,
     expected: int | None,
     schema: Schema | None = None,
@@ -85,19 +74,28 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     may_be_job = schema is not None
     schema = schema or hooks.schema
-    commit, parent = None, None
-    if isinstance(operations, Encoded):
-        op_ids, drafts = list(operations.drafts), operations.drafts
-        commit, parent = operations.commit, operations.parent
-    else:
-        op_ids, drafts = encode_operations(schema, stream, operations)
-    distinct = []
-    for op_id, draft in drafts.items():
-        distinct.append(NewOperation(stream, op_id, actor, draft, schema, may_be_job))
-    results = yield from commit_operations(
-        ctx, hooks, distinct, sequences, replica=replica, commit=commit, parent=parent
-    )
+    op_ids, drafts = encode_operations(schema, stream, operations)
+    distinct = [NewOperation(stream, op_id, actor, draft, schema, may_be_job) for op_id, draft in drafts.items()]
+    results = yield from commit_operations(ctx, hooks, distinct, sequences, replica=replica)
     return results if len(results) == len(op_ids) else _with_duplicates(results, op_ids)
+
+
+def append_drafts(
+    ctx: Context,
+    hooks: Hooks,
+    stream: str,
+    schema: Schema,
+    drafts: dict[str, Draft],
+    *,
+    commit: Commit,
+    actor: str = "",
+    parent: JobRecord | None = None,
+) -> Steps[list[_Result]]:
+    """Append operations that `schema` has encoded, by op_id. They may be jobs, which the job `parent` submits."""
+    stream = check_stream(stream)
+    actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
+    operations = [NewOperation(stream, op_id, actor, draft, schema, may_be_job=True) for op_id, draft in drafts.items()]
+    return commit_operations(ctx, hooks, operations, {}, commit=commit, parent=parent)
 
 
 def _with_duplicates(results: list[_Result], op_ids: list[str]) -> list[_Result]:

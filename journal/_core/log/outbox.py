@@ -188,8 +188,8 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
         decision = _deleting(entries, request_with(_store.Write(records=options)))
         return cast("_store.Receipt | _store.Conflict", (yield decision))
 
-    results = yield from append.append(
-        ctx, hooks, first.stream, append.Encoded(drafts, commit), first.actor, None, schema
+    results = yield from append.append_drafts(
+        ctx, hooks, first.stream, schema, drafts, commit=commit, actor=first.actor
     )
     appended = sum(not result.repeated for result in results)
     if not appended:

@@ -156,11 +156,11 @@ def test_tick_does_not_overlap_a_job_that_appears_just_before_its_commit(
     def append_after_other_job(*arguments: Any, **options: Any) -> Any:
         monkeypatch.undo()
         report.submit(datetime(2020, 1, 1, tzinfo=UTC), id="by hand")
-        return append.append(*arguments, **options)
+        return append.append_drafts(*arguments, **options)
 
     app.recover()
     clock.advance(60)
-    monkeypatch.setattr(append, "append", append_after_other_job)
+    monkeypatch.setattr(append, "append_drafts", append_after_other_job)
     app.recover()
 
     assert [job.id for job in app.jobs()] == ["by hand"]

@@ -377,8 +377,9 @@ class Ticker:
         _, drafts = append.encode_operations(handler.schema, handler.stream, new)
         try:
             if drafts:
-                operations = append.Encoded(drafts, commit)
-                yield from append.append(self._ctx, self._hooks, handler.stream, operations, "", None, handler.schema)
+                yield from append.append_drafts(
+                    self._ctx, self._hooks, handler.stream, handler.schema, drafts, commit=commit
+                )
             elif not isinstance((yield moved), Receipt):
                 return
         except _ChangedError:

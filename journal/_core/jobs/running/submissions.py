@@ -107,8 +107,15 @@ class Submitter(msgspec.Struct, frozen=True):
                     yield from self._wait_for_old_children(parent, operations)
             return result
 
-        encoded = append.Encoded(drafts, commit, parent.job if parent else None)
-        results = yield from append.append(self.ctx, self.hooks, self.handler.stream, encoded, "", None, self.schema)
+        results = yield from append.append_drafts(
+            self.ctx,
+            self.hooks,
+            self.handler.stream,
+            self.schema,
+            drafts,
+            commit=commit,
+            parent=parent.job if parent else None,
+        )
         return {result.op_id: result.epoch for result in results}
 
     def _wait_for_old_children(self, execution: Execution, operations: list[OperationRecord]) -> Steps[None]:
