@@ -452,10 +452,15 @@ def decode_row(row: Row, kind: type[T]) -> T:
     raise CorruptRecordError(None, f"a {kind.__name__} cannot be read: {problem}")
 
 
+def read_value(reader: Reader, key: bytes, kind: type[T]) -> T | None:
+    """Read and decode a data row, or return `None` if it is absent. Raise `CorruptRecordError` if it is corrupt."""
+    (row,) = reader.get([key])
+    return None if row is None else decode_row(row, kind)
+
+
 def read_restored(reader: Reader) -> RestoredRow | None:
     """Return the mark of a restored journal, or `None` if the journal is an original."""
-    (row,) = reader.get([RESTORED_KEY])
-    return None if row is None else decode_row(row, RestoredRow)
+    return read_value(reader, RESTORED_KEY, RestoredRow)
 
 
 def count_records(reader: Reader, through: int) -> int:

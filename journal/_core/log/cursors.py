@@ -60,8 +60,7 @@ def read_cursor(reader: _store.Reader, name: str) -> Cursor:
 
 def read_row(reader: _store.Reader, name: str) -> CursorRow | None:
     """Read the row of a saved cursor, if it exists."""
-    (row,) = reader.get([cursor_key(name)])
-    return None if row is None else _store.decode_row(row, CursorRow)
+    return _store.read_value(reader, cursor_key(name), CursorRow)
 
 
 def delete_cursor(name: str) -> Steps[None]:

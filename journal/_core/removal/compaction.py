@@ -167,8 +167,7 @@ class _Compaction(msgspec.Struct, frozen=True):
 
 
 def _read_deletion(reader: _store.Reader, stream: str) -> records.DeletionRow | None:
-    (row,) = reader.get([_store.DELETIONS + stream.encode()])
-    return None if row is None else _store.decode_row(row, records.DeletionRow)
+    return _store.read_value(reader, _store.DELETIONS + stream.encode(), records.DeletionRow)
 
 
 def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:

@@ -81,8 +81,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
     with open_private(path) as copy:
         copy.write(migration.upgrade, source)
         verify.require_valid(copy.run)
-        for row in filter(None, copy.run(Snapshot.get, [MOVE_KEY])):
-            check_complete(source, _store.decode_row(row, MoveRow))
+        check_complete(source, copy.run(_store.read_value, MOVE_KEY, MoveRow))
         head = copy.run(_mark_restored, at, write=True)
     files.flush(path)
     return head

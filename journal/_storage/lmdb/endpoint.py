@@ -101,8 +101,7 @@ class _MovingStore(LmdbStore):
     appends_gap = False
 
     def inspect(self) -> tuple[Header, MoveRow | None]:
-        (row,) = self.get([MOVE_KEY])
-        return lmdb_format.decode_header(self.location, self._header), _store.decode_row(row, MoveRow) if row else None
+        return lmdb_format.decode_header(self.location, self._header), _store.read_value(self, MOVE_KEY, MoveRow)
 
     def log_pages(self) -> Iterator[list[LogItem]]:
         return verify.log_items(self._read)

@@ -12,7 +12,7 @@ import os
 from journal._format.records import OwnerRow
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.reader import Snapshot
-from journal._store import decode_row, encode, pack_u64, scan_all
+from journal._store import decode_row, encode, pack_u64, read_value, scan_all
 from journal._support import locks, processes
 from journal.errors import CorruptRecordError
 
@@ -39,8 +39,7 @@ def register(snapshot: Snapshot, descriptor: int, owner: int, process: OwnerRow)
 def read_process(snapshot: Snapshot, owner: int) -> OwnerRow | None:
     """Return an owner's process, or `None` if its row is missing or corrupt."""
     with contextlib.suppress(CorruptRecordError):
-        (row,) = snapshot.get([OWNERS + pack_u64(owner)])
-        return None if row is None else decode_row(row, OwnerRow)
+        return read_value(snapshot, OWNERS + pack_u64(owner), OwnerRow)
     return None
 
 
