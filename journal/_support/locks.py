@@ -118,10 +118,6 @@ class FileLock:
         else:
             return lock_byte(self._descriptor, _FILE_LOCK_OFFSET, EXCLUSIVE)
 
-    def holder(self) -> int | None:
-        """Return the PID that holds the lock, if it is visible."""
-        return lock_holder(os.fstat(self._descriptor))
-
 
 class DirectoryLock:
     """An exclusive lock on a directory, which can be renamed or removed meanwhile. `status` identifies the directory."""

@@ -45,7 +45,9 @@ class LmdbEndpoint:
         return _MovingStore(self.location)
 
     def inspect(self) -> tuple[Header | None, MoveRow | None]:
-        return self._store.inspect() if paths.has_journal(self.location) else (None, None)
+        if not paths.has_journal(self.location):
+            return None, None
+        return self._store.header, _store.read_value(self._store, MOVE_KEY, MoveRow)
 
     def read(self) -> contextlib.AbstractContextManager[transfer.Source]:
         return contextlib.nullcontext(self._store)
@@ -93,15 +95,14 @@ def migrate_directory(directory: str) -> int:
     if not paths.has_journal(directory):
         raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
     with contextlib.closing(_MigratingStore(directory)) as store:
-        return store.migrate()
+        if store.header.format_version < FORMAT_VERSION:
+            store.exclude_others().upgrade()
+        return store.header.format_version
 
 
 class _MovingStore(LmdbStore):
     allows_move = True
     appends_gap = False
-
-    def inspect(self) -> tuple[Header, MoveRow | None]:
-        return lmdb_format.decode_header(self.location, self._header), _store.read_value(self, MOVE_KEY, MoveRow)
 
     def log_pages(self) -> Iterator[list[LogItem]]:
         return verify.log_items(self._read)
@@ -126,12 +127,6 @@ class _MovingStore(LmdbStore):
 class _MigratingStore(_MovingStore):
     allows_move = False
     oldest_format = OLDEST_FORMAT_VERSION
-
-    def migrate(self) -> int:
-        found = lmdb_format.decode_header(self.location, self._header, self.oldest_format).format_version
-        if found < FORMAT_VERSION:
-            self.exclude_others().upgrade()
-        return found
 
 
 @dataclass

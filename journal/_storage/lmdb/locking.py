@@ -56,7 +56,7 @@ class WriterLock:
         if not is_next and self._lock.try_acquire():
             self._bypass_until = time.monotonic() + BYPASS_SECONDS
         elif not poll(self._lock.try_acquire, deadline):
-            if pid := self._lock.holder():
+            if pid := locks.lock_holder(os.fstat(self._descriptor)):
                 raise JournalBusyError(self._directory, pid)
             holder = "in another PID namespace" if system.HAS_PROC else "by another process"
             raise JournalBusyError(self._directory, None, f"the writer lock is held {holder}")

@@ -100,10 +100,11 @@ class LmdbStore(_store.Store):
                     decode_header(directory, header, self.oldest_format)
         try:
             locking.retry_while_busy(environment.open, self._wait_timeout)
-            self._header = locking.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
+            self._header_bytes = locking.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
         except (CorruptRecordError, lmdb.Error) as error:
             raise paths.unsupported(directory, "a corrupt header") from error
-        self.journal_id = decode_header(directory, self._header, self.oldest_format).journal_id
+        self.header = decode_header(directory, self._header_bytes, self.oldest_format)
+        self.journal_id = self.header.journal_id
         mark = None
         try:
             moved, row = self.get([MOVE_KEY, _store.RESTORED_KEY])
@@ -248,7 +249,7 @@ class LmdbStore(_store.Store):
         environment, txn = self._environment, snapshot.txn
         txn_id, info = txn.id(), environment.lmdb.info()
         last_id, head, link = self._tail
-        if not txn_id - 1 == last_id == info["last_txnid"] or txn.get(HEADER_KEY) != self._header:
+        if not txn_id - 1 == last_id == info["last_txnid"] or txn.get(HEADER_KEY) != self._header_bytes:
             self._check_not_overwritten(snapshot, head)
             if txn_id - 1 != info["last_txnid"]:
                 raise environment.mismatch_error()
@@ -323,7 +324,7 @@ class LmdbStore(_store.Store):
         """Commit an unchanged row if that makes the pages freed by the last commit reusable. Return whether it did."""
 
         def touch(snapshot: Snapshot) -> bool:
-            return self._headroom.has_pending_pages(snapshot) and snapshot.txn.put(HEADER_KEY, self._header)
+            return self._headroom.has_pending_pages(snapshot) and snapshot.txn.put(HEADER_KEY, self._header_bytes)
 
         try:
             return self._environment.run(touch, write=True)
@@ -336,7 +337,7 @@ class LmdbStore(_store.Store):
 
     def _check_not_overwritten(self, snapshot: Snapshot, known_head: int) -> None:
         """Disable the handle if the file now holds another journal, or an older state of this one."""
-        if snapshot.header() != self._header or snapshot.head() < known_head:
+        if snapshot.header() != self._header_bytes or snapshot.head() < known_head:
             self._environment.closed_reason = f"its {paths.DATA_FILE} was overwritten while open"
             raise JournalClosedError(self.location, self._environment.closed_reason)
 
