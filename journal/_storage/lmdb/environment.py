@@ -3,6 +3,9 @@
 Resizing, closing and forking need a moment without transactions. Each thread holds a lock of its own during a
 transaction, and such an operation waits until all of them are free. Locks serve as flags because `with` sets and clears
 them atomically, even if a signal handler raises.
+
+A forked child closes all environments. Otherwise it would keep its parent's locks alive, and could not open the same
+files itself.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from journal._storage.lmdb import fork, guarded, locking, paths
+from journal._storage.lmdb import guarded, locking, paths
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import CLOSED, Row
 from journal._support import files, locks, processes, system
@@ -39,6 +42,11 @@ _BEGIN_ATTEMPTS: Final = 100
 """How often to try to begin a transaction. This allows about two seconds for a reader slot to become free."""
 _READERS_FULL: Final = f"all {READERS_MAX} reader slots are in use"
 _PAGE_ERRORS: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.BadTxnError)
+
+
+fork_lock: Final = threading.RLock()
+"""Held while files are opened or closed, so that a fork sees all of an environment's files or none."""
+_environments: Final[weakref.WeakSet[Environment]] = weakref.WeakSet()
 
 
 class _ThreadFlags(threading.local):
@@ -75,8 +83,8 @@ class Environment:
 
     def open(self) -> None:
         """Open the files."""
-        with fork.lock:
-            fork.environments.add(self)
+        with fork_lock:
+            _environments.add(self)
             try:
                 self._open()
             except BaseException:
@@ -159,7 +167,7 @@ class Environment:
         elif isinstance(error, lmdb.PanicError):
             self.reopen()  # LMDB requires this after a failed write of a meta page
         elif isinstance(error, lmdb.ReadersFullError):
-            with fork.lock:  # keeps the environment open
+            with fork_lock:  # keeps the environment open
                 freed = self.lmdb is None or self.lmdb.reader_check()
             if not freed:
                 time.sleep(locking.POLL_SECONDS_MAX)
@@ -233,16 +241,16 @@ class Environment:
                         self.closed_reason = f"reopening its data file failed ({type(error).__name__})"
                 raise
 
-        with fork.lock:
+        with fork_lock:
             self.exclusively(close_and_open)
 
     def close(self, *, keep: str | None = None) -> None:
         """Wait for transactions to end, then close all files except the one named `keep`."""
         self.closed_reason = self.closed_reason or CLOSED
-        with fork.lock:
+        with fork_lock:
             self.exclusively(lambda: self.discard(keep))
             if not self.descriptors:
-                fork.environments.discard(self)
+                _environments.discard(self)
 
     def discard(self, keep: str | None = None) -> None:
         """Close the files of an environment that no thread is using."""
@@ -295,7 +303,7 @@ class SharedEnvironment(Environment):
         directory, descriptors = self.directory, self.descriptors
         self._lock_path = os.path.join(directory, paths.LMDB_LOCK_FILE)
         identity = paths.identity_of(self.path)
-        if any(other.identity == identity and other is not self for other in fork.environments):
+        if any(other.identity == identity and other is not self for other in _environments):
             raise JournalUsageError(directory, "is already open in this process; share that handle or close it first")
         if not descriptors:
             self._open_lock_files()
@@ -414,3 +422,24 @@ class SharedEnvironment(Environment):
         """Act like `run` for a read-only handle, after checking that the data file was not replaced."""
         self.check_files()
         return self.run(body, *arguments)
+
+
+def _before_fork() -> None:
+    fork_lock.acquire()
+    for environment in list(_environments):
+        environment.before_fork()
+
+
+def _after_fork(*, in_child: bool) -> None:
+    try:
+        for environment in list(_environments):
+            environment.after_fork(in_child=in_child)
+        if in_child:
+            _environments.clear()
+    finally:
+        fork_lock.release()
+
+
+processes.on_fork(
+    before=_before_fork, in_parent=lambda: _after_fork(in_child=False), in_child=lambda: _after_fork(in_child=True)
+)

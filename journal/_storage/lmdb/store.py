@@ -19,8 +19,8 @@ from journal import _store
 from journal._format.chain import first_link
 from journal._format.records import FORMAT_VERSION, Header, MoveRow, RestoredRow
 from journal._storage.gaps import decide_gap
-from journal._storage.lmdb import backup, fork, locking, owners, pages, paths, vacuum, verify
-from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
+from journal._storage.lmdb import backup, locking, owners, pages, paths, vacuum, verify
+from journal._storage.lmdb.environment import Environment, SharedEnvironment, fork_lock, open_private
 from journal._storage.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
 from journal._storage.lmdb.headroom import Headroom
 from journal._storage.lmdb.reader import Item, Snapshot
@@ -92,7 +92,7 @@ class LmdbStore(_store.Store):
         pages.check_data_file(environment.path)
         if not {paths.LMDB_LOCK_FILE, paths.WRITER_LOCK_FILE} <= set(os.listdir(directory)):
             # Reject other formats before creating lock files next to them.
-            with fork.lock, contextlib.suppress(lmdb.Error, MemoryError, CorruptRecordError):
+            with fork_lock, contextlib.suppress(lmdb.Error, MemoryError, CorruptRecordError):
                 metas = paths.read_metas(environment.path)
                 with open_private(environment.path, readonly=True) as private:
                     header = private.run(Snapshot.header)
