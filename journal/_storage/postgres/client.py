@@ -61,7 +61,8 @@ class StatementError(Exception):
 class Connection:
     """A connection that one thread uses at a time. It must be closed after any exception."""
 
-    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+    def __init__(self, connection: psycopg.Connection[Any], address: Address) -> None:
+        self._address = address
         self._connection = connection
         self.close = weakref.finalize(self, connection.close)
         self.close.atexit = False  # the application's exit handlers may still use the journal
@@ -77,16 +78,17 @@ class Connection:
         """Run `sql`, and return the first column of its first row in binary, or `b""`.
 
         `parameters` are in binary format. If they are `None`, `sql` may contain several statements, and the result is
-        in text format.
+        in text format. `:schema` stands for the journal's schema.
         """
         pgconn, deadline, result = self._pgconn, time.monotonic() + seconds, None
+        statement = self._address.qualify(sql).encode()
         self._notices.clear()
         try:
             if parameters is None:
-                pgconn.send_query(sql.encode())
+                pgconn.send_query(statement)
             else:
                 values = list(parameters)  # Early releases of psycopg 3.2 accept only a list.
-                pgconn.send_query_params(sql.encode(), values, param_formats=[1] * len(values), result_format=1)
+                pgconn.send_query_params(statement, values, param_formats=[1] * len(values), result_format=1)
             while pgconn.flush():
                 self._receive(deadline, is_sending=True)
             while True:
@@ -143,9 +145,9 @@ class Client:
         """Open a connection that belongs to the caller."""
         try:
             if self._factory is None:
-                return Connection(psycopg.connect(**self._parameters | self.address.parameters))
+                return Connection(psycopg.connect(**self._parameters | self.address.parameters), self.address)
             if isinstance(connection := self._factory(), psycopg.Connection):
-                return Connection(connection)
+                return Connection(connection, self.address)
         except Exception as error:
             if self._factory is None and not isinstance(error, psycopg.Error):
                 raise
@@ -164,7 +166,7 @@ class Client:
             connection = None
         connection = connection or self.connect()
         try:
-            value = connection.execute(self.address.qualify(sql), parameters, seconds)
+            value = connection.execute(sql, parameters, seconds)
         except BaseException:
             connection.close()
             self.disconnect()  # the others are probably broken too

@@ -7,7 +7,6 @@ fails or is killed, the schema is unchanged.
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -17,7 +16,7 @@ from journal._storage import conversion, rewrites, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.batch import Batch
 from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection, StatementError
-from journal._storage.postgres.session import ServerSession, Witness, decode_reply
+from journal._storage.postgres.session import Witness, decode_reply
 from journal._storage.postgres.snapshot import Snapshot
 from journal._storage.postgres.url import parse_url
 from journal._store import Receipt, Write
@@ -50,7 +49,7 @@ def migrate(url: str) -> int:
         transfer.check_usable(client.address.location, schema.read_move(client))
         stopped = _stopped_owners(client)
         with contextlib.closing(client.connect()) as connection:
-            _Migration(client, connection).run(stopped)
+            _upgrade(connection, client.address.location, stopped)
     except StatementError as error:
         raise schema.migration_error(client, error) from None
     finally:
@@ -72,39 +71,31 @@ def _stopped_owners(client: Client) -> set[int]:
     return {owner.owner for owner in known if owner.status == "ended"}
 
 
-@dataclass
-class _Migration:
-    client: Client
-    connection: Connection
+def _upgrade(connection: Connection, location: str, stopped_owners: set[int]) -> None:
+    connection.execute(schema.PREAMBLE + LOCAL_SETTINGS + _LOCK, None)
+    (header,) = _select(connection, "SELECT * FROM :schema.header")
+    if header["format_version"] != OLDEST_FORMAT_VERSION:  # Another migration was first.
+        return
+    alive = _select(connection, "SELECT owner FROM :schema.liveness WHERE status = 'alive'")
+    if {row["owner"] for row in alive} - stopped_owners:
+        raise JournalBusyError(location, None, "another process has opened it", "stop that process, then retry")
+    connection.execute(schema.upgrade_sql(), None)
+    write = conversion.convert(Snapshot(connection, Witness(header["journal_id"], failover=None)))
+    # This witness leaves the lineage unchecked, so the first writer still detects a restored database.
+    _apply(connection, write, Witness(header["journal_id"], failover=None, restored_at=header["restored_at"]))
+    connection.execute("SELECT :schema.barrier(); COMMIT", None)
 
-    def run(self, stopped_owners: set[int]) -> None:
-        location = self.client.address.location
-        self._run_script(schema.PREAMBLE + LOCAL_SETTINGS + _LOCK)
-        (header,) = self._select("SELECT * FROM :schema.header")
-        if header["format_version"] != OLDEST_FORMAT_VERSION:  # Another migration was first.
-            return
-        alive = self._select("SELECT owner FROM :schema.liveness WHERE status = 'alive'")
-        if {row["owner"] for row in alive} - stopped_owners:
-            raise JournalBusyError(location, None, "another process has opened it", "stop that process, then retry")
-        self._run_script(schema.upgrade_sql())
-        session = ServerSession(self.client, header["journal_id"], readonly=True)
-        write = conversion.convert(Snapshot(self.connection, session))
-        # This witness leaves the lineage unchecked, so the first writer still detects a restored database.
-        self._apply(write, Witness(header["journal_id"], failover=None, restored_at=header["restored_at"]))
-        self._run_script("SELECT :schema.barrier(); COMMIT")
 
-    def _apply(self, write: Write, witness: Witness) -> None:
-        batch = Batch()
-        batch.add(write, {}, rewrites.plan_rewrites(write.rewrites, stored={}, head=0))
-        # No handle writes as owner 0, and each migration has a higher number than the last.
-        request = batch.encode(owner=0, number=FORMAT_VERSION, reserve_for=None, is_first_request=False)
-        reply = self.connection.execute(self.client.address.qualify(_APPLY), (witness.to_composite(), request))
-        (result,) = batch.results(decode_reply(reply).result)
-        if type(result) is not Receipt:
-            raise RuntimeError("the server rejected the write of the migration")
+def _apply(connection: Connection, write: Write, witness: Witness) -> None:
+    batch = Batch()
+    batch.add(write, {}, rewrites.plan_rewrites(write.rewrites, stored={}, head=0))
+    # No handle writes as owner 0, and each migration has a higher number than the last.
+    request = batch.encode(owner=0, number=FORMAT_VERSION, reserve_for=None, is_first_request=False)
+    reply = connection.execute(_APPLY, (witness.to_composite(), request))
+    (result,) = batch.results(decode_reply(reply).result)
+    if type(result) is not Receipt:
+        raise RuntimeError("the server rejected the write of the migration")
 
-    def _run_script(self, script: str) -> bytes:
-        return self.connection.execute(self.client.address.qualify(script), None)
 
-    def _select(self, sql: str) -> list[Any]:
-        return msgspec.json.decode(self._run_script(f"SELECT json_agg(q) FROM ({sql}) AS q") or b"[]", type=list)
+def _select(connection: Connection, sql: str) -> list[Any]:
+    return msgspec.json.decode(connection.execute(f"SELECT json_agg(q) FROM ({sql}) AS q", None) or b"[]", type=list)

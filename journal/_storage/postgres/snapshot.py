@@ -12,7 +12,7 @@ from journal._storage.postgres.binary import pack_bigint, to_array
 from journal._storage.postgres.client import LOCAL_SETTINGS, Connection
 from journal._storage.postgres.format import from_hex, log_columns, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader, encode_query
-from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, decode_reply
+from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, Witness, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
 from journal._store import INDEX_TABLES, KeyRange, Row, pack_u64, scan_all
 from journal.values import Finding
@@ -21,19 +21,18 @@ from journal.values import Finding
 class Snapshot(QueryReader):
     """A reader in the open transaction of a connection."""
 
-    def __init__(self, connection: Connection, session: ServerSession) -> None:
+    def __init__(self, connection: Connection, witness: Witness) -> None:
         self._connection = connection
-        self._qualify = session.client.address.qualify
-        self._witness = session.witness.to_composite()
+        self._witness = witness.to_composite()
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query in the transaction."""
-        reply = self._connection.execute(self._qualify(READ_UNCONFIRMED), (self._witness, to_array([query])))
+        reply = self._connection.execute(READ_UNCONFIRMED, (self._witness, to_array([query])))
         return unpack(decode_reply(reply).result)[0]
 
     def log_pages(self, after: int = 0) -> Iterator[list[LogItem]]:
         """Yield the log in pages. A record is reported as corrupt if its other columns disagree with its `body`."""
-        sql = self._qualify("SELECT json_object_agg(position, log) FROM :schema.log WHERE position BETWEEN $1 AND $2")
+        sql = "SELECT json_object_agg(position, log) FROM :schema.log WHERE position BETWEEN $1 AND $2"
         while rows := self.read_log(after, PAGE_ROWS):
             stored = self._connection.execute(sql, (pack_bigint(after + 1), pack_bigint(rows[-1].position)))
             columns = msgspec.json.decode(stored or b"{}", type=dict[int, Any])
@@ -51,7 +50,7 @@ def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
             "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
             None,
         )
-        snapshot = Snapshot(connection, session)
+        snapshot = Snapshot(connection, session.witness)
         session.run(READ, [HEAD_QUERY])  # This makes everything in the snapshot durable.
         yield snapshot
 
