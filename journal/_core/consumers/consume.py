@@ -53,8 +53,14 @@ class EffectConsumer(Consumer):
 
     def _advance(self) -> Steps[Stop | None]:
         self._save_at = self._ctx.monotonic() + _SAVE_SECONDS
-        caller = recover.Caller(self._cursor.name, self._note_progress)
-        settled = yield from recover.recover(self._ctx, self._hooks, self._cursor.position, self._options, caller)
+        settled = yield from recover.recover(
+            self._ctx,
+            self._hooks,
+            self._cursor.position,
+            self._options,
+            consumer=self._cursor.name,
+            note_progress=self._note_progress,
+        )
         self._cursor.position = int(settled)
         return settled.stopped
 

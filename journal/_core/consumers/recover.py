@@ -49,24 +49,27 @@ _RECENT_RECORDS: Final = 64
 """With more unfinished effects, a walk that starts this near the head searches the log for its own."""
 
 _Operation = Operation[Committed, PlannedEffect]
-
-
-class Caller(msgspec.Struct, frozen=True):
-    """The consumer that calls `recover`. `note_progress` receives the cursor whenever that advances."""
-
-    name: str
-    note_progress: Callable[[int], requests.Steps[None]]
+_NoteProgress = Callable[[int], requests.Steps[None]]
 
 
 def recover(
-    ctx: requests.Context, hooks: Hooks, from_cursor: int, options: Options[Committed], caller: Caller | None = None
+    ctx: requests.Context,
+    hooks: Hooks,
+    from_cursor: int,
+    options: Options[Committed],
+    *,
+    consumer: str = "",
+    note_progress: _NoteProgress | None = None,
 ) -> requests.Steps[Settled]:
-    """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
+    """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`.
+
+    A consumer passes its name, and `note_progress`, which receives the cursor whenever that advances.
+    """
     check_int(from_cursor, "from_cursor")
     options = check_options(options, is_async=ctx.is_async)
-    source = JournalSource(ctx, options, caller)
+    source = JournalSource(ctx, options, consumer, note_progress)
     cursor = yield from source.seek(hooks, from_cursor)
-    settled = yield from Walker(source, cursor, options, always_reports=caller is not None).walk()
+    settled = yield from Walker(source, cursor, options, always_reports=note_progress is not None).walk()
     settled = source.pass_trailing_jobs(settled)
     yield _log_line(settled)
     return settled
@@ -103,9 +106,11 @@ class JournalSource:
 
     _scan: reading.Scan
 
-    def __init__(self, ctx: requests.Context, options: Options[Committed], caller: Caller | None) -> None:
-        self._caller = caller
-        self._consumer = caller.name if caller else ""
+    def __init__(
+        self, ctx: requests.Context, options: Options[Committed], consumer: str, note_progress: _NoteProgress | None
+    ) -> None:
+        self._consumer = consumer
+        self._note_progress = note_progress
         self._ctx = ctx
         self._options = options
         self._finds_orphans = options.on_orphaned == "stop"
@@ -272,8 +277,8 @@ class JournalSource:
             yield _store.Write(rows=[(mark, None) for mark in marks], space_class=_store.SpaceClass.CLEANUP)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
-        if self._caller is not None and not is_last:
-            yield from self._caller.note_progress(cursor)
+        if self._note_progress is not None and not is_last:
+            yield from self._note_progress(cursor)
         now = self._ctx.monotonic()
         is_due = is_last or now - self._reported_at >= _PROGRESS_SECONDS
         if is_due and self._options.progress is not None:

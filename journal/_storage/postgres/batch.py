@@ -55,11 +55,9 @@ class Batch(msgspec.Struct):
 
     Attributes:
         size: The bytes of the records and values.
-        is_closed: Whether no further write may be added.
     """
 
     size: int = 0
-    is_closed: bool = False
     _count: int = 0
     _stages: list[_Stage] = []
     _new_work: list[int] = []
@@ -76,7 +74,7 @@ class Batch(msgspec.Struct):
         Args:
             write: The write.
             reads: The queries behind the write, with the SHA-256 hash of each result.
-            plan: The changes that apply its rewrites, if it has any.
+            plan: The changes that apply its rewrites, if it has any. No further write may then be added.
 
         Raises:
             WriteTooLargeError: The write is too large.
@@ -95,9 +93,7 @@ class Batch(msgspec.Struct):
         self._count += 1
         self.size += size
         if rewrites:
-            # The server applies rewrites last, and a later write could have read a record that they replace.
             self._rewrites = rewrites
-            self.is_closed = True
         if bodies or write.rows or rewrites:
             self._changing.append(number)
             # A first check without the lock only helps a write that assumes that an effect is new.

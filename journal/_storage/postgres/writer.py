@@ -158,7 +158,8 @@ class Writer:
             if entry.losses:
                 batch.reserve_keys(write, recorder.ranges if recorder else ())
             entries.append(entry)
-            if batch.is_closed or batch.size >= _BATCH_BYTES_MAX:
+            # The server applies rewrites last, and a later write could have read a record that they replace.
+            if write.rewrites or batch.size >= _BATCH_BYTES_MAX:
                 break
         return entries, batch
 
