@@ -19,7 +19,7 @@ import msgspec
 from journal._core.requests import Acquire, CallbackError
 from journal._format.records import EffectEntry
 from journal._store import Reader
-from journal._support.marks import mark_after_action, unmark_if_older
+from journal._support.marks import AFTER_ACTION, add_mark, unmark_if_older
 from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
 
 
@@ -119,7 +119,7 @@ class CallScope(msgspec.Struct, frozen=True):
         """Prepare an exception of the callback, which began at `started` by `time.perf_counter`, for the protocol."""
         unmark_if_older(error, started)
         if self.attempt and self.attempt.has_acted:  # It must not count as one of the `not_performed` types.
-            mark_after_action(error)
+            add_mark(error, AFTER_ACTION)
 
 
 current_scope: Final[ContextVar[CallScope | None]] = ContextVar("journal_scope", default=None)

@@ -9,11 +9,28 @@ E = TypeVar("E", bound=BaseException)
 T = TypeVar("T")
 
 _MISUSE: Final = "_journal_misuse"
-_REPORTED: Final = "_journal_reported"
+REPORTED: Final = "_journal_reported"
+"""The exception stands for one that the `on_error` hooks have already got, so they skip it."""
+UNSENT: Final = "_journal_unsent"
+"""The exception was raised before an effect sent anything. See `mark_unsent`."""
+AFTER_ACTION: Final = "_journal_after_action"
+"""An effect raised the exception after its request had succeeded.
+
+The exception then does not count as proof that nothing happened, even if its type is listed in `not_performed`.
+"""
 WRAPPER: Final = "_journal_wrapper"
-_UNSENT: Final = "_journal_unsent"
 _ESCAPED_AT: Final = "_journal_escaped_at"
-_AFTER_ACTION: Final = "_journal_after_action"
+
+
+def add_mark(error: E, mark: str) -> E:
+    """Put a mark on an exception, and return the exception."""
+    vars(error)[mark] = True
+    return error
+
+
+def has_mark(error: BaseException, mark: str) -> bool:
+    """Return whether an exception has a mark."""
+    return mark in vars(error)
 
 
 def mark_misuse(error: E) -> E:
@@ -21,24 +38,12 @@ def mark_misuse(error: E) -> E:
 
     A retry cannot fix such an error, so a job that raises it is parked at once.
     """
-    vars(error)[_MISUSE] = True
-    return error
+    return add_mark(error, _MISUSE)
 
 
 def is_misuse(error: BaseException) -> bool:
     """Return whether an exception was marked as a wrong use of this library, which a retry cannot fix."""
-    return _MISUSE in vars(error)
-
-
-def mark_reported(error: E) -> E:
-    """Mark an exception that stands for one which the `on_error` hooks have already got, and return it."""
-    vars(error)[_REPORTED] = True
-    return error
-
-
-def is_reported(error: BaseException) -> bool:
-    """Return whether the `on_error` hooks should skip an exception."""
-    return _REPORTED in vars(error)
+    return has_mark(error, _MISUSE)
 
 
 def mark_wrapper(error: T) -> T:
@@ -52,13 +57,8 @@ def mark_wrapper(error: T) -> T:
 
 def mark_unsent(error: E) -> E:
     """Mark an exception as a misuse that was found before an effect sent anything, and return it."""
-    vars(error)[_UNSENT] = True
+    add_mark(error, UNSENT)
     return mark_misuse(error)
-
-
-def is_unsent(error: BaseException) -> bool:
-    """Return whether an exception was marked as raised before an effect sent anything."""
-    return _UNSENT in vars(error)
 
 
 def mark_escaped(error: E) -> E:
@@ -86,17 +86,4 @@ def is_nested(error: BaseException) -> bool:
     Such an exception does not prove that the outer effect did nothing, because that may have acted before the inner
     call.
     """
-    return _ESCAPED_AT in vars(error)
-
-
-def mark_after_action(error: BaseException) -> None:
-    """Mark an exception that an effect raised after its request had succeeded.
-
-    The exception then does not count as proof that nothing happened, even if its type is listed in `not_performed`.
-    """
-    vars(error)[_AFTER_ACTION] = True
-
-
-def is_after_action(error: BaseException) -> bool:
-    """Return whether an exception was marked as raised by an effect whose request had already succeeded."""
-    return _AFTER_ACTION in vars(error)
+    return has_mark(error, _ESCAPED_AT)

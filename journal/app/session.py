@@ -26,7 +26,7 @@ from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
 from journal._store import CLOSED, Decision, Row
-from journal._support.marks import is_reported
+from journal._support.marks import REPORTED, has_mark
 from journal._support.redaction import error_text
 from journal.aio import AsyncJournal
 from journal.app.current import AppJournal, AsyncAppJournal
@@ -153,7 +153,7 @@ class Session:
             worker.note_change()
 
     def _report_error(self, error: BaseException, claim: Row[JobRecord] | None) -> None:
-        if not is_reported(error):
+        if not has_mark(error, REPORTED):
             self.call_error_hooks(error, None if claim is None else info_of(claim))
 
     def call_error_hooks(self, error: BaseException, job: JobInfo | None) -> None:

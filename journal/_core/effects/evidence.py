@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from journal._support.marks import is_nested, is_unsent
+from journal._support.marks import UNSENT, has_mark, is_nested
 from journal.errors import NotPerformed, RetryAfter
 
 
 def is_not_performed(error: BaseException) -> bool:
     """Return whether an exception from an effect's function proves that the attempt did nothing."""
-    return (isinstance(error, NotPerformed) or is_unsent(error)) and not is_nested(error)
+    return (isinstance(error, NotPerformed) or has_mark(error, UNSENT)) and not is_nested(error)
 
 
 def is_negative_answer(error: BaseException) -> bool:

@@ -18,7 +18,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from journal import Handler, JournalError, NotPerformed
-from journal._support.marks import mark_reported
+from journal._support.marks import REPORTED, add_mark
 from journal._support.redaction import traceback_text
 from journal.admin import Admin, JobDetail
 from journal.app.decorators import without_secrets
@@ -177,7 +177,7 @@ def _declare_handler(name: str) -> Handler[_Call, Any, None]:
         _find_task(call.task)  # Outside the effect, a worker with older code only delays the task.
         match effects[call.is_repeatable](app.current_job()):
             case {"__task_error__": {"exception_class_path": str(path)}}:
-                raise mark_reported(TaskFailedError(f"the task {call.task!r} raised {path}"))
+                raise add_mark(TaskFailedError(f"the task {call.task!r} raised {path}"), REPORTED)
 
     return handle
 

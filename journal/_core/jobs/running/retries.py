@@ -24,7 +24,7 @@ from journal._core.requests import Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
-from journal._support.marks import is_after_action, is_misuse, is_nested
+from journal._support.marks import AFTER_ACTION, has_mark, is_misuse, is_nested
 from recovery.retry import Retry
 
 THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
@@ -97,7 +97,7 @@ class AppCall(BaseCall[EffectCall], ABC):
             return None
         if is_permanent(self.spec, error):
             return "permanent"
-        is_declared = isinstance(error, self.spec.not_performed) and not is_after_action(error)
+        is_declared = isinstance(error, self.spec.not_performed) and not has_mark(error, AFTER_ACTION)
         return "not-performed" if is_declared or is_not_performed(error) else None
 
     def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
