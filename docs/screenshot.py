@@ -137,10 +137,10 @@ def main() -> None:
         with (
             app.worker(),
             serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
-            browser.new_page(viewport={"width": 1200, "height": 856}) as page,
+            browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
         ):
             page.goto(url)
-            page.screenshot(path=OUTPUT / "ui.png", full_page=True)
+            page.screenshot(path=OUTPUT / "ui.png")
         write_payment_history(pathlib.Path(directory) / "shop.journal")
         save_screenshot(browser, "show.png", terminal('journal show shop.journal ["charge",7]', directory, 150))
         save_screenshot(browser, "demo.png", terminal("journal demo --seed 7", directory, 82))
