@@ -114,8 +114,8 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
     lines = [
         f"The journal is a restored copy from {common.format_time(restored.at)}, and starts no new effect until that is confirmed.",
         f"Jobs that may have lost records: {restored.jobs:,}. They look up each effect before they run it.",
+        "Journal.recover() also looks up the effects of the operations from before the confirmation.",
     ]
-    lines.append("Journal.recover() also looks up the effects of the operations from before the confirmation.")
     if restored.without_lookup:
         lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")
         lines.append("If one of these happened after the backup, it happens again. Check them with their providers.")

@@ -172,6 +172,11 @@ def unknown_key_message(key: Key) -> str:
     return f"no effect has the key {format_key(key)}; list keys with `journal effects`, and {_TUPLE_HINT}"
 
 
+def format_seconds(seconds: float) -> str:
+    """Format a duration that is given in seconds."""
+    return format_duration(int(seconds * 1e9))
+
+
 def format_json(value: Any) -> str:
     """Format a value as compact JSON, or `None` as an empty string."""
     return "" if value is None else msgspec.json.encode(value).decode()

@@ -148,8 +148,17 @@ def retry(
     with actions.open_admin(path, log, readonly=dry_run) as admin:
         if job_id is None:
             filters = _filters(admin, labels, parent, handler=handler, prefix=prefix, error=error, group=group)
-            preview = _preview(admin, "retry", filters, position)
-            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, accept_changes=accepted)
+            _change_all(
+                admin,
+                "retry",
+                filters,
+                position,
+                actor=actor,
+                reason=reason,
+                dry_run=dry_run,
+                as_json=as_json,
+                accept_changes=accepted,
+            )
             return
         job = _find(admin, job_id, handler)
         applied = admin.retry(
@@ -203,8 +212,17 @@ def cancel(
             filters = _filters(
                 admin, labels, parent, handler=handler, status=status, prefix=prefix, error=error, group=group
             )
-            preview = _preview(admin, "cancel", filters, position)
-            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, force=force)
+            _change_all(
+                admin,
+                "cancel",
+                filters,
+                position,
+                actor=actor,
+                reason=reason,
+                dry_run=dry_run,
+                as_json=as_json,
+                force=force,
+            )
             return
         job = _find(admin, job_id, handler)
         reason = actions.require_reason(reason)
@@ -224,16 +242,6 @@ def _check_target(job_id: str | None, every: bool, *bulk_options: object) -> Non
         common.fail("--dry-run and all filters except --handler need --all; pass that instead of an ID")
 
 
-def _preview(admin: Admin, action: Literal["retry", "cancel"], filters: JobFilter, position: int | None) -> Preview:
-    with progress("searching"):
-        preview = admin.preview(action, **filters)
-    if preview.uncertain:
-        common.warn(
-            f"left out {common.format_count(preview.uncertain, 'job')} with an uncertain effect; use `journal resolve`"
-        )
-    return preview if position is None else replace(preview, position=min(position, preview.position))
-
-
 def _print_preview(admin: Admin, preview: Preview, as_json: bool) -> None:
     if as_json:
         common.print_json(preview)
@@ -247,16 +255,26 @@ def _print_preview(admin: Admin, preview: Preview, as_json: bool) -> None:
     )
 
 
-def _apply(
+def _change_all(
     admin: Admin,
-    preview: Preview,
+    action: Literal["retry", "cancel"],
+    filters: JobFilter,
+    position: int | None,
+    *,
     actor: str,
     reason: str | None,
-    *,
     dry_run: bool,
     as_json: bool,
     **options: Any,
 ) -> None:
+    with progress("searching"):
+        preview = admin.preview(action, **filters)
+    if preview.uncertain:
+        common.warn(
+            f"left out {common.format_count(preview.uncertain, 'job')} with an uncertain effect; use `journal resolve`"
+        )
+    if position is not None:
+        preview = replace(preview, position=min(position, preview.position))
     if dry_run:
         _print_preview(admin, preview, as_json)
         return

@@ -121,8 +121,10 @@ def resolve(
             effects = selected = [_find(admin, target, name, outcome, resend, position)]
         else:
             selected = _select(admin, name=name, prefix=prefix, group=group, error=error, failed=failed)
-            if failed and outcome is not None:
-                _require_one_cause(selected)
+            if failed and outcome is not None and len({effect.group for effect in selected}) > 1:
+                common.fail(
+                    "the failures have several causes or handlers; run the command for each --group of `journal status`"
+                )
             effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
         if dry_run or every:
             common.print_list(effects, lambda effect: effect_row(effect) | {"cause": effect.cause}, as_json)
@@ -157,13 +159,6 @@ def _select(
     if not selected:
         common.fail(f"no {'failed' if failed else 'uncertain'} effect matches; see `journal status`", common.EXIT_FOUND)
     return selected
-
-
-def _require_one_cause(effects: list[EffectDetail]) -> None:
-    if len({effect.group for effect in effects}) > 1:
-        common.fail(
-            "the failures have several causes or handlers; run the command for each --group of `journal status`"
-        )
 
 
 def _find(

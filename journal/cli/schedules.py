@@ -20,7 +20,7 @@ def schedule_row(admin: Admin, schedule: ScheduleStatus) -> common.Row:
         "schedule": schedule.name,
         "when": format_schedule(schedule.when, schedule.timezone),
         "next tick": schedule.next_at and common.format_time(schedule.next_at),
-        "late by": common.format_duration(int(schedule.late_seconds * 1e9)) if schedule.is_late else "-",
+        "late by": common.format_seconds(schedule.late_seconds) if schedule.is_late else "-",
         "last jobs": ", ".join(f"{job.id} {job.status}" for job in jobs),
     }
 

@@ -133,12 +133,15 @@ def _notices(current: Status, path: str, limit: int | None) -> Iterator[str]:
         age = common.format_duration(current.at - call.started_at)
         yield f"The oldest running call is {call.name or common.format_key(call.key)}, for {age} on {call.worker}."
     if current.outbox or current.refused:
-        waited = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
+        waited = f" for up to {common.format_seconds(current.outbox_seconds)}" if current.outbox else ""
         yield f"Outbox entries: {current.outbox:,} waiting{waited}, {current.refused:,} refused"
 
 
 def _print_cursor(cursor: CursorStatus, path: str) -> None:
-    print(f"\nConsumer {cursor.name!r} is {'stuck' if cursor.is_stuck else 'delayed'}, {_format_lag(cursor)} behind")
+    print(
+        f"\nConsumer {cursor.name!r} is {'stuck' if cursor.is_stuck else 'delayed'}, "
+        f"{common.format_seconds(cursor.lag_seconds)} behind"
+    )
     if cursor.error:
         _print_error(cursor.error)
     if cursor.position:
@@ -153,14 +156,10 @@ def _cursor_row(cursor: CursorStatus) -> common.Row:
     return {
         "consumer": common.format_key(cursor.name),
         "cursor": cursor.cursor,
-        "lag": _format_lag(cursor) if cursor.lag_seconds else "-",
+        "lag": common.format_seconds(cursor.lag_seconds) if cursor.lag_seconds else "-",
         "running": "yes" if cursor.is_running else "no",
         "stuck": "yes" if cursor.is_stuck else "no",
     }
-
-
-def _format_lag(cursor: CursorStatus) -> str:
-    return common.format_duration(int(cursor.lag_seconds * 1e9))
 
 
 def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> None:
@@ -232,7 +231,7 @@ def _handler_row(workers: list[WorkerInfo], handler: HandlerStatus) -> common.Ro
     return {
         "handler": handler.name,
         "backlog": handler.pending,
-        "oldest": common.format_duration(int(handler.backlog_seconds * 1e9)) if handler.backlog_seconds else "-",
+        "oldest": common.format_seconds(handler.backlog_seconds) if handler.backlog_seconds else "-",
         "running": handler.running,
         "waiting": handler.waiting,
         "parked": handler.parked,

@@ -36,7 +36,7 @@ def ui(
     log: LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Serve a web interface for jobs and effects.
+    """Serve a web interface for events, consumers, jobs and effects.
 
     Prints a link with a random access token. Actions are logged to stderr, or to `--log`. Requires the `ui` extra.
     """
@@ -55,13 +55,11 @@ def ui(
         if not address.is_loopback:
             common.warn(f"traffic to {host} is not encrypted; use an SSH tunnel or an HTTPS proxy")
         url = f"http://{url_host(name)}:{port}/#token={login.token}"
-        if as_json:
-            common.print_json({"url": url, "allow_writes": allow_writes})
-        else:
+        if not as_json:
             common.print_line(
                 f"serving {admin.journal.path}{'' if allow_writes else ' read-only'}; press Ctrl+C to stop"
             )
-            common.print_line(url)
+        common.print_report(url, as_json, url=url, allow_writes=allow_writes)
         sys.stdout.flush()
         # A browser that disconnects must not end the process.
         stack.callback(processes.set_sigpipe, processes.set_sigpipe(signal.SIG_IGN))

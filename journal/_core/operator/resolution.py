@@ -193,7 +193,7 @@ def _unless_duplicated(key: Any, state: Row, decision: Decision, reader: Reader,
 
 
 def restored() -> Steps[Restored | None]:
-    """Return the unconfirmed restore, if there is one. See `Journal.restored`."""
+    """Return the last restore, confirmed or not, if there is one. See `Journal.restored`."""
     row = yield Read(read_restored)
     return None if row is None else Restored(row.incarnation, row.head, row.at, row.confirmed_at or None)
 

@@ -31,7 +31,7 @@ from journal._support.sizes import PROOF_BYTES_MAX
 from journal.errors import CorruptRecordError, InvalidCompactionError, JournalFullError
 from journal.values import Cursor
 
-# Limits per transaction. They bound how long other writers wait, and the free space that the transaction needs.
+# The limit per transaction. It bounds how long other writers wait, and the free space that the transaction needs.
 DROP_RECORDS_MAX: Final = 1_024
 
 

@@ -128,6 +128,11 @@ def erased_operation(ctx: Context, operation: OperationRecord) -> OperationRecor
     return replace(operation, payload=b"", fingerprint=ERASED_PREFIX + fingerprint)
 
 
+def labels_key_of(job: JobRecord) -> bytes:
+    """Return the key of the row that has a job's labels."""
+    return labels_key(job.handler, job.stream, job.epoch, job.op_id)
+
+
 def _drop_refused(stream: str, op_id: str | None) -> Steps[int]:
     """Delete a stream's refused outbox entries, limited to `op_id` if it is given. Return the number deleted."""
     entries = yield Read(lambda reader: {row.key: outbox.entry_of(row) for row in scan_all(reader, REFUSED)})
@@ -194,7 +199,7 @@ class _Plan:
                     self._add(row)
                     if table == JOBS:
                         self._check_job(row.record)
-                        self._add_labels(row.record)
+                        self._add(*self.reader.get([labels_key_of(row.record)]))
                     elif table == CALLS and row.record.kind in ("effect", "step"):
                         self.add_callee(row.record.kind, row.record.key)
             for kind, key in linked.get(position, ()):
@@ -217,9 +222,6 @@ class _Plan:
     def _add(self, *rows: Row | None) -> None:
         for row in filter(None, rows):
             self.rows |= {version.position: version for version in history.read_versions(self.reader, row)}
-
-    def _add_labels(self, job: JobRecord) -> None:
-        self._add(*self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)]))
 
     def _check_job(self, job: JobRecord, content: str = "the content") -> None:
         if needed.is_active(job):

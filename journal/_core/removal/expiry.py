@@ -23,7 +23,7 @@ from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal import needed
 from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError
-from journal._core.removal.erasure import erased_operation
+from journal._core.removal.erasure import erased_operation, labels_key_of
 from journal._core.requests import Context
 from journal._format import job_index as keys, records
 from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, PUBLISHED, callee_key, key_of
@@ -288,17 +288,19 @@ class Expiry:
         if not all(groups.values()):  # Another worker has just deleted them.
             raise SplitError
         jobs = [rows[0].record for rows in groups.values()]
-        deletion.read(keys=[*map(_submission_key, jobs), *map(_labels_key, expired)])
+        deletion.read(keys=[*map(_submission_key, jobs), *map(labels_key_of, expired)])
         operations = deletion.read_log(positions)
         markers: dict[int, list[JobRecord]] = defaultdict(list)
         for job in expired:
             markers[job.operation].append(job)
             deletion.forbid_new_rows(needed.user_prefixes(job)[0])
             deletion.put(store.WATCHED + key_of(job), None)
-            deletion.delete(deletion.row(_labels_key(job)))
+            deletion.delete(deletion.row(labels_key_of(job)))
         deletion.forbid_new_rows(store.HANDLERS, [store.HANDLERS + name.encode() for name in self._handlers])
         for job in jobs:
-            operation = Row(_identity_key(job), job.operation, operations[job.operation])
+            operation = Row(
+                store.identity_key(job.stream, job.epoch, job.op_id), job.operation, operations[job.operation]
+            )
             if not self._delete_operation(
                 operation, groups[job.operation], markers[job.operation], streams[job.stream]
             ):
@@ -398,13 +400,5 @@ def _callers_prefix(call: CallRecord) -> bytes:
     return CALLERS + callee_key(call.kind, call.key)
 
 
-def _identity_key(job: JobRecord) -> bytes:
-    return store.identity_key(job.stream, job.epoch, job.op_id)
-
-
 def _submission_key(job: JobRecord) -> bytes:
     return keys.submission_key(job.stream, job.epoch, job.op_id)
-
-
-def _labels_key(job: JobRecord) -> bytes:
-    return keys.labels_key(job.handler, job.stream, job.epoch, job.op_id)

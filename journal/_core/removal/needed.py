@@ -80,7 +80,7 @@ def duplicated_keys(reader: Reader) -> set[bytes]:
 
 def calling_jobs(reader: Reader, kind: str, key: bytes) -> list[JobRecord]:
     """Return the jobs that have called an effect or step, and so need it while they are active."""
-    return _read_jobs(reader, [JOBS + call.record.job for call in _scan(reader, CALLERS + callee_key(kind, key))])
+    return _read_jobs(reader, [JOBS + call.record.job for call in reading.read_callers(reader, kind, key)])
 
 
 # Jobs
