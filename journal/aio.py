@@ -39,7 +39,7 @@ from journal._core.requests import Steps
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.attempts import AsyncSignal
-from journal._runtime.handle import Handle, JournalBase
+from journal._runtime.handle import Handle, JournalBase, OpenOptions
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal._store import Reader
 from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
@@ -71,15 +71,16 @@ def open_async(path: str | os.PathLike[str], **options: Any) -> Opening:
     Write `async with journal.open_async("orders.journal") as j:`, or await the result and close the journal yourself.
     Either way, you get an `AsyncJournal`. The parameters and errors are those of `journal.open`.
     """
-    inspect.signature(open_async).bind(path, **options)  # Reject an unknown option at once.
-    return Opening(partial(open_sync, path, **options))
+    arguments = inspect.signature(open_async).bind(path, **options)
+    arguments.apply_defaults()
+    return Opening(partial(Handle, OpenOptions(**arguments.arguments)))
 
 
 class Opening:
     """The result of `open_async`. Await it or use it in `async with` to get an `AsyncJournal`."""
 
-    def __init__(self, open_journal: Callable[[], Journal]) -> None:
-        self._open_journal = open_journal
+    def __init__(self, open_handle: Callable[[], Handle]) -> None:
+        self._open_handle = open_handle
 
     def __await__(self) -> Generator[Any, None, AsyncJournal]:
         return self._open().__await__()
@@ -99,14 +100,14 @@ class Opening:
     async def _open(self) -> AsyncJournal:
         running_loop()
         wakeup = LoopWakeup()
-        ThreadPool().start(call := ThreadCall(self._open_journal, wakeup.set))
+        ThreadPool().start(call := ThreadCall(self._open_handle, wakeup.set))
         cancelled, is_done = None, False
         while not is_done:  # Suspend at least once, so that a cancellation is seen even if the thread has finished.
             try:
                 is_done = await wakeup.wait()
             except asyncio.CancelledError as error:
                 cancelled = error  # Finish first, so that the caller can open the journal again at once.
-        handle = call.result()._handle  # noqa: SLF001 - both classes are layers over a handle
+        handle = call.result()
         if cancelled is not None:
             handle.finish_close()
             raise cancelled
@@ -1002,8 +1003,9 @@ class AsyncJournal(JournalBase):
 
 class _Journal(Journal):
     def _check_caller(self) -> None:
-        if asyncio._get_running_loop() is not None:  # noqa: SLF001 - exported by asyncio; avoids an exception per call
-            raise RuntimeError(
-                "the synchronous journal would block this thread's event loop; await the AsyncJournal method, "
-                "or call this one with asyncio.to_thread"
-            )
+        if asyncio._get_running_loop() is None:  # noqa: SLF001 - exported by asyncio; avoids an exception per call
+            return
+        raise RuntimeError(
+            "the synchronous journal would block this thread's event loop; await the AsyncJournal method, "
+            "or call this one with asyncio.to_thread"
+        )

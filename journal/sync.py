@@ -17,7 +17,6 @@ from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
 from journal import values
-from journal._codec.payloads import Codec
 from journal._core.consumers import lag, recover
 from journal._core.consumers.consume import EffectConsumer, Start
 from journal._core.consumers.loop import RETRY_DEFAULT, Consumer
@@ -26,30 +25,22 @@ from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.across import Handler, append_across
-from journal._core.log.hooks import Hooks, Reducer
+from journal._core.log.hooks import Reducer
 from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
 from journal._core.removal import compaction, pruning
 from journal._core.reports import log_entries
 from journal._core.requests import Steps
-from journal._core.validation import check_bool, check_int, check_optional_function, optional_seconds
+from journal._core.validation import check_bool
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.attempts import Signal
-from journal._runtime.handle import Handle, JournalBase, check_directory, checked_clock
-from journal._runtime.logs import check_logger
-from journal._runtime.state_cache import StateCache
+from journal._runtime.handle import Handle, JournalBase, OpenOptions, check_directory
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Reader
-from journal._support.sizes import (
-    MAP_BYTES_DEFAULT,
-    MAP_BYTES_MAX,
-    MAP_BYTES_MIN,
-    RECONCILE_TIMEOUT_SECONDS,
-    WAIT_TIMEOUT_SECONDS,
-)
+from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
 from journal.errors import Key, NotPerformed
 from recovery import Intent, Settled
-from recovery.retry import Duration, Retry, to_seconds
+from recovery.retry import Duration, Retry
 from recovery.source import OnOrphaned, OnUncertain, OnUnresolved, Options
 
 T = TypeVar("T")
@@ -147,54 +138,31 @@ def open(  # noqa: A001 - used as journal.open
             process in another PID namespace has the same PID.
         UnsupportedFormatError: The directory holds other files, another format or a corrupt data file.
     """
-    check_bool(readonly, "readonly")
-    check_bool(create, "create")
-    check_bool(inline_reconcile, "inline_reconcile")
-    _check_map_size(map_size, "map_size")
-    if max_size is not None:
-        _check_map_size(max_size, "max_size")
-    check_optional_function(enc_hook, "enc_hook", ("value",))
-    check_optional_function(dec_hook, "dec_hook", ("type", "value"))
-    check_optional_function(redact, "redact", ("text",))
-    check_optional_function(connect, "connect", ())
-    check_logger(logger)
-
-    codec = Codec(enc_hook, dec_hook, readonly=readonly)
-    hooks = Hooks(
-        codec,
-        redact,
-        StateCache(),
+    options = OpenOptions(
+        path=path,
         operation=operation,
         state=state,
         validate=validate,
         authorize=authorize,
         upcast=upcast,
-    )
-    handle = Handle(
-        path,
-        codec,
-        hooks,
         readonly=readonly,
         create=create,
         map_size=map_size,
         max_size=max_size,
-        wait_timeout=to_seconds(wait_timeout, "wait_timeout"),
-        now=checked_clock(clock),
+        wait_timeout=wait_timeout,
+        clock=clock,
         logger=logger,
-        grace=to_seconds(grace, "grace"),
-        run_timeout=optional_seconds(run_timeout, "run_timeout"),
+        grace=grace,
+        run_timeout=run_timeout,
         inline_reconcile=inline_reconcile,
+        enc_hook=enc_hook,
+        dec_hook=dec_hook,
         redact=redact,
         schema=schema,
         failover=failover,
         connect=connect,
     )
-    return Journal(handle)
-
-
-def _check_map_size(size: Any, name: str) -> None:
-    if not MAP_BYTES_MIN <= check_int(size, name) <= MAP_BYTES_MAX:
-        raise ValueError(f"{name} must be from {MAP_BYTES_MIN} to {MAP_BYTES_MAX} bytes, not {size}")
+    return Journal(Handle(options))
 
 
 class Journal(JournalBase):

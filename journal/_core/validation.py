@@ -130,12 +130,6 @@ def check_function(
             raise TypeError(f"{name} must accept {', '.join([count, *arguments])} ({cause})") from None
 
 
-def check_optional_function(function: Any, name: str, arguments: tuple[str, ...]) -> None:
-    """Act like `check_function` for a plain function, but also accept `None`."""
-    if function is not None:
-        check_function(function, name, arguments)
-
-
 def is_coroutine_function(function: Any) -> bool:
     """Return whether `function` is an `async def`, a partial of one, or an object with such a `__call__`."""
     if type(function) is FunctionType:
@@ -209,11 +203,6 @@ def nanoseconds(duration: Duration) -> int:
     if isinstance(duration, timedelta):
         duration = duration.total_seconds()
     return math.ceil(min(duration * 1_000_000_000, _DURATION_NS_MAX))
-
-
-def optional_seconds(value: Any, option: str, *, allow_zero: bool = False) -> float | None:
-    """Convert a number or a `timedelta` to seconds, and leave `None` as it is. Errors name the `option`."""
-    return None if value is None else to_seconds(value, option, allow_zero=allow_zero)
 
 
 def to_deadline(value: Any, name: str, now: int) -> int:

@@ -9,7 +9,7 @@ import os
 import random
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
@@ -22,18 +22,20 @@ from journal._core.effects import late
 from journal._core.effects.calls import Progress
 from journal._core.effects.ledger import SETTLED, follow, phase_prefix
 from journal._core.jobs.changes import messages
-from journal._core.log.hooks import Hooks, is_inside as is_inside_hook
+from journal._core.log import hooks
 from journal._core.requests import Context
-from journal._core.validation import check_function, check_time
+from journal._core.validation import check_bool, check_function, check_int, check_time
 from journal._format import records
 from journal._runtime.group_commit import GroupCommit
-from journal._runtime.logs import EventLog
+from journal._runtime.logs import EventLog, check_logger
 from journal._runtime.singleflight import SingleFlight
+from journal._runtime.state_cache import StateCache
 from journal._runtime.threads import BoundedPool, ThreadCall, ThreadPool, Wakeup
 from journal._runtime.watcher import Watcher
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.memory import MemoryStore
 from journal._support.imports import import_late
+from journal._support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal.errors import (
     CorruptRecordError,
     JournalClosedError,
@@ -42,6 +44,7 @@ from journal.errors import (
     JournalUsageError,
 )
 from journal.values import Stats
+from recovery.retry import Duration, to_seconds
 
 T = TypeVar("T")
 
@@ -57,59 +60,85 @@ class _Backend(_store.Store, _store.Maintenance, Protocol):
     """A store that also has the maintenance operations."""
 
 
-class Handle:
-    """The object behind a `Journal` or `AsyncJournal`. `journal.open` documents the options and checks their types."""
+class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The arguments of `journal.open`, which documents them and has their defaults. `Handle` checks them."""
 
-    def __init__(
-        self,
-        path: str | os.PathLike[str],
-        codec: Codec,
-        hooks: Hooks,
-        *,
-        readonly: bool,
-        create: bool,
-        map_size: int,
-        max_size: int | None,
-        wait_timeout: float,
-        now: Callable[[], int],
-        logger: object,
-        grace: float,
-        run_timeout: float | None,
-        inline_reconcile: bool,
-        redact: Callable[[str], str] | None,
-        schema: str | None,
-        failover: str | None,
-        connect: Callable[[], Any] | None,
-    ) -> None:
-        self.hooks = hooks
+    path: str | os.PathLike[str]
+    operation: object
+    state: hooks.Reducer | None
+    validate: Callable[[Any, Any], Any] | None
+    authorize: Callable[[str, Any, Any], bool | str] | None
+    upcast: Mapping[str | int | None, Callable[[Any], Any]] | None
+    readonly: bool
+    create: bool
+    map_size: int
+    max_size: int | None
+    wait_timeout: Duration
+    clock: Callable[[], int]
+    logger: object
+    grace: Duration
+    run_timeout: Duration | None
+    inline_reconcile: bool
+    enc_hook: Callable[[Any], Any] | None
+    dec_hook: Callable[[Any, Any], Any] | None
+    redact: Callable[[str], str] | None
+    schema: str | None
+    failover: str | None
+    connect: Callable[[], Any] | None
+
+
+class Handle:
+    """The object behind a `Journal` or `AsyncJournal`."""
+
+    def __init__(self, options: OpenOptions) -> None:
+        _check_options(options)
+        path, readonly, redact = options.path, options.readonly, options.redact
+        wait_timeout = to_seconds(options.wait_timeout, "wait_timeout")
+        grace = to_seconds(options.grace, "grace")
+        run_timeout = None
+        if options.run_timeout is not None:
+            run_timeout = to_seconds(options.run_timeout, "run_timeout", allow_zero=False)
+        now = checked_clock(options.clock)
+        codec = Codec(options.enc_hook, options.dec_hook, readonly=readonly)
+        self.hooks = hooks.Hooks(
+            codec,
+            redact,
+            StateCache(),
+            operation=options.operation,
+            state=options.state,
+            validate=options.validate,
+            authorize=options.authorize,
+            upcast=options.upcast,
+        )
+
         self.store: _Backend
         remote = None
         if is_postgres_url(path):
             remote = self.store = import_postgres("store").PostgresStore(
                 path,
-                schema=schema,
-                failover=failover,
-                connect=connect,
+                schema=options.schema,
+                failover=options.failover,
+                connect=options.connect,
                 readonly=readonly,
-                create=create,
+                create=options.create,
                 wait_timeout=wait_timeout,
             )
-            now = remote.now if now is time.time_ns else now
-        elif (schema, failover, connect) != (None, None, None):
+            now = remote.now if options.clock is time.time_ns else now
+        elif (options.schema, options.failover, options.connect) != (None, None, None):
             raise ValueError(
-                f"schema={schema!r}, failover={failover!r} and connect need a postgresql:// URL as the path"
+                f"schema={options.schema!r}, failover={options.failover!r} and connect need a postgresql:// URL as the path"
             )
         elif path == MemoryStore.location:
-            if readonly or not create:
+            if readonly or not options.create:
                 raise ValueError("an in-memory journal is always new and writable; omit readonly and create")
             self.store = MemoryStore()
         else:
             self.store = LmdbStore(
                 check_directory(path),
                 readonly=readonly,
-                create=create,
-                map_size=map_size,
-                max_size=max_size,
+                create=options.create,
+                map_size=options.map_size,
+                max_size=options.max_size,
                 wait_timeout=wait_timeout,
                 clock=now,
             )
@@ -135,7 +164,7 @@ class Handle:
         self.wait_timeout = wait_timeout
         self.forget_after: int | None = None  # An `App` sets this to its option, in nanoseconds.
         self.is_replaced = False  # An `App` sets this before it closes the handle because of a storage failure.
-        self.inline_reconcile = inline_reconcile
+        self.inline_reconcile = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout, self.watcher.committed)
         self.in_flight = SingleFlight(self.store.location)
         self.reads = BoundedPool(self.pool, _READ_THREADS_MAX)
@@ -143,7 +172,7 @@ class Handle:
         self.lookups = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
         self.callbacks = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
         self._unavailable_at = -math.inf
-        self.log = EventLog(logger, self.store.journal_id)
+        self.log = EventLog(options.logger, self.store.journal_id)
         self.repairs: list[_store.Decision] = []  # to commit whenever a remote store turns out to have lost commits
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
@@ -203,7 +232,7 @@ class Handle:
         """Reject a call in a forked child, inside a hook or after `close`, and a write through a read-only handle."""
         if self._pid != os.getpid():
             raise JournalClosedError(self.store.location, f"process {self._pid} opened it before a fork")
-        if is_inside_hook.get():
+        if hooks.is_inside.get():
             raise RuntimeError(
                 "a reducer, validate, authorize or upcast function may not call a journal, because that could "
                 "deadlock; use only the function's arguments"
@@ -372,6 +401,26 @@ class JournalBase:
     def journal_id(self) -> str:
         """A random ID that the journal got when it was created, as 32 hexadecimal digits."""
         return self._store.journal_id
+
+
+def _check_options(options: OpenOptions) -> None:
+    """Check the arguments of `journal.open` that are not checked where they are used."""
+    for name in ("readonly", "create", "inline_reconcile"):
+        check_bool(getattr(options, name), name)
+    _check_map_size(options.map_size, "map_size")
+    if options.max_size is not None:
+        _check_map_size(options.max_size, "max_size")
+    parameters = {"enc_hook": ("value",), "dec_hook": ("type", "value"), "redact": ("text",), "connect": ()}
+    for name, arguments in parameters.items():
+        function = getattr(options, name)
+        if function is not None:
+            check_function(function, name, arguments)
+    check_logger(options.logger)
+
+
+def _check_map_size(size: Any, name: str) -> None:
+    if not MAP_BYTES_MIN <= check_int(size, name) <= MAP_BYTES_MAX:
+        raise ValueError(f"{name} must be from {MAP_BYTES_MIN} to {MAP_BYTES_MAX} bytes, not {size}")
 
 
 def is_postgres_url(path: object) -> bool:

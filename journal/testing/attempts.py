@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 from journal._codec.keys import encode_key
 from journal._core.requests import Acquire
-from journal._core.validation import optional_seconds
 from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry
 from journal._runtime.attempts import Attempt, current_attempt
 from journal._runtime.singleflight import CallScope, InFlightCall, RunningAttempt, current_scope
+from journal.app.options import optional_seconds
 from recovery.retry import Duration
 
 
