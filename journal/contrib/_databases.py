@@ -9,7 +9,7 @@ import contextlib
 import re
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from journal._support.imports import is_instance
 from journal._support.marks import mark_misuse
@@ -19,32 +19,33 @@ Rows = Sequence[Sequence[Any]]
 _PSYCOPG_IN_TRANSACTION: Final = ("ACTIVE", "INTRANS", "INERROR")
 
 
-class Database:
-    """A connection. The subclass for each library has these methods, of which the first two may be async.
-
-    - `atomic()` runs a block in a savepoint, or in a new transaction if none is in progress.
-    - `execute(statement, **parameters)` runs a statement inside `atomic`, and returns its rows. Parameters have the form
-      `:name`.
-    - `in_transaction()` returns whether `atomic` would leave the commit to a transaction that is already in progress.
+class Database(Protocol):
+    """A connection.
 
     Attributes:
         vendor: "postgresql" or "sqlite".
         identity: An object that is the same for callers that share a transaction.
     """
 
-    def __init__(self, connection: Any, vendor: str) -> None:
-        if vendor not in ("postgresql", "sqlite"):
-            raise mark_misuse(ValueError(f"connection must be to PostgreSQL or SQLite, not to {vendor}"))
-        self._connection = self.identity = connection
-        self.vendor = vendor
+    vendor: str
+    identity: object
+
+    def atomic(self) -> contextlib.AbstractContextManager[object]:
+        """Run a block in a savepoint, or in a new transaction if none is in progress."""
+
+    def execute(self, statement: str, **parameters: object) -> Rows:
+        """Run a statement with parameters of the form `:name` inside `atomic`, and return its rows."""
+
+    def in_transaction(self) -> bool:
+        """Return whether `atomic` would leave the commit to a transaction that is already in progress."""
 
 
-def adapt(connection: Any) -> _Psycopg | _Sqlite | _SqlAlchemy | _Django:
+def adapt(connection: Any) -> Database:
     """Wrap a blocking connection. Raise `TypeError` or `ValueError` if it is not supported."""
     if is_instance(connection, "psycopg", "Connection"):
-        return _Psycopg(connection, "postgresql")
+        return _Psycopg(connection)
     if is_instance(connection, "sqlite3", "Connection"):
-        return _Sqlite(connection, "sqlite")
+        return _Sqlite(connection)
     if is_instance(connection, "sqlalchemy.orm", "scoped_session"):
         connection = connection()
     if is_instance(connection, "sqlalchemy", "Connection") or is_instance(connection, "sqlalchemy.orm", "Session"):
@@ -60,9 +61,9 @@ def adapt(connection: Any) -> _Psycopg | _Sqlite | _SqlAlchemy | _Django:
 
 
 def adapt_async(connection: Any) -> _AsyncPsycopg | _AsyncSqlAlchemy:
-    """Wrap an asyncio connection. Raise `TypeError` or `ValueError` if it is not supported."""
+    """Wrap an asyncio connection in an object like `Database`, whose `atomic` and `execute` are async."""
     if is_instance(connection, "psycopg", "AsyncConnection"):
-        return _AsyncPsycopg(connection, "postgresql")
+        return _AsyncPsycopg(connection)
     if is_instance(connection, "sqlalchemy.ext.asyncio", "async_scoped_session"):
         connection = connection()
     if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncConnection", "AsyncSession"):
@@ -75,8 +76,13 @@ def adapt_async(connection: Any) -> _AsyncPsycopg | _AsyncSqlAlchemy:
     )
 
 
-class _PsycopgBase(Database):
+class _PsycopgBase:
     """What the blocking and the asyncio connections of psycopg have in common."""
+
+    vendor = "postgresql"
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = self.identity = connection
 
     def atomic(self) -> Any:
         return self._connection.transaction()
@@ -101,7 +107,12 @@ class _AsyncPsycopg(_PsycopgBase):
             return await cursor.fetchall() if cursor.description else []
 
 
-class _Sqlite(Database):
+class _Sqlite:
+    vendor = "sqlite"
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = self.identity = connection
+
     @contextlib.contextmanager
     def atomic(self) -> Iterator[None]:
         is_outermost = not self._connection.in_transaction
@@ -125,73 +136,75 @@ class _Sqlite(Database):
         return bool(self._connection.in_transaction)
 
 
-class _SqlAlchemy(Database):
+class _SqlAlchemy:
     """A `Connection` or a `Session`."""
 
     def __init__(self, connection: Any) -> None:
+        self._target = self.identity = connection
         self._is_session = is_instance(connection, "sqlalchemy.orm", "Session")
         self._bind = connection.get_bind() if self._is_session else connection
-        super().__init__(connection, self._bind.dialect.name)
+        self.vendor = _check_vendor(self._bind.dialect.name)
 
     @contextlib.contextmanager
     def atomic(self) -> Iterator[None]:
         with contextlib.ExitStack() as stack:
-            if not self._connection.in_transaction():
-                stack.enter_context(self._connection.begin())
+            if not self._target.in_transaction():
+                stack.enter_context(self._target.begin())
             self.check_is_atomic()
             # Even a new transaction needs the savepoint, because the sqlite3 module may not have begun it.
-            stack.enter_context(self._connection.begin_nested())
+            stack.enter_context(self._target.begin_nested())
             yield
 
     def check_is_atomic(self) -> None:
-        if self.vendor == "postgresql" and getattr(self._core().connection.dbapi_connection, "autocommit", False):
+        if self.vendor == "postgresql" and getattr(self._connection().connection.dbapi_connection, "autocommit", False):
             raise mark_misuse(ValueError("connection has the isolation level AUTOCOMMIT; use any other"))
-        if any(bind is not self._bind for bind in getattr(self._connection, "binds", {}).values()):
+        if any(bind is not self._bind for bind in getattr(self._target, "binds", {}).values()):
             raise mark_misuse(ValueError("the session has several databases in binds=; pass a session with only one"))
 
     def execute(self, statement: str, **parameters: object) -> Rows:
-        result = self._core().execute(sys.modules["sqlalchemy"].text(statement), parameters)
+        result = self._connection().execute(sys.modules["sqlalchemy"].text(statement), parameters)
         return result.all() if result.returns_rows else []
 
     def in_transaction(self) -> bool:
         # A session that is bound to a connection joins the transaction of that connection.
         is_bind_in_transaction = is_instance(self._bind, "sqlalchemy", "Connection") and self._bind.in_transaction()
-        return bool(is_bind_in_transaction or self._connection.in_transaction())
+        return bool(is_bind_in_transaction or self._target.in_transaction())
 
-    def _core(self) -> Any:
-        """Return the `Connection` of SQLAlchemy Core that runs the statements."""
-        return self._connection.connection() if self._is_session else self._connection
+    def _connection(self) -> Any:
+        return self._target.connection() if self._is_session else self._target
 
 
-class _AsyncSqlAlchemy(Database):
+class _AsyncSqlAlchemy:
     """An `AsyncConnection` or an `AsyncSession`, each of which wraps a blocking one."""
 
     def __init__(self, connection: Any) -> None:
+        self._target = self.identity = connection
         is_session = is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession")
         self._inner = _SqlAlchemy(connection.sync_session if is_session else connection.sync_connection)
-        super().__init__(connection, self._inner.vendor)
+        self.vendor = self._inner.vendor
 
     @contextlib.asynccontextmanager
     async def atomic(self) -> AsyncIterator[None]:
         async with contextlib.AsyncExitStack() as stack:
-            if not self._connection.in_transaction():
-                await stack.enter_async_context(self._connection.begin())
-            await self._connection.run_sync(lambda _: self._inner.check_is_atomic())
-            await stack.enter_async_context(self._connection.begin_nested())
+            if not self._target.in_transaction():
+                await stack.enter_async_context(self._target.begin())
+            await self._target.run_sync(lambda _: self._inner.check_is_atomic())
+            await stack.enter_async_context(self._target.begin_nested())
             yield
 
     async def execute(self, statement: str, **parameters: object) -> Rows:
-        rows: Rows = await self._connection.run_sync(lambda _: self._inner.execute(statement, **parameters))
+        rows: Rows = await self._target.run_sync(lambda _: self._inner.execute(statement, **parameters))
         return rows
 
     def in_transaction(self) -> bool:
         return self._inner.in_transaction()
 
 
-class _Django(Database):
+class _Django:
     def __init__(self, connection: Any) -> None:
-        super().__init__(connection, connection.vendor)
+        self._connection = connection
         self.identity = object()  # Django does not let threads share a connection.
+        self.vendor = _check_vendor(connection.vendor)
 
     def atomic(self) -> Any:
         return sys.modules["django.db.transaction"].atomic(using=self._connection.alias)
@@ -210,3 +223,9 @@ class _Django(Database):
 
 def _percent_style(statement: str) -> str:
     return re.sub(r":(\w+)", r"%(\1)s", statement)
+
+
+def _check_vendor(vendor: str) -> str:
+    if vendor not in ("postgresql", "sqlite"):
+        raise mark_misuse(ValueError(f"connection must be to PostgreSQL or SQLite, not to {vendor}"))
+    return vendor
