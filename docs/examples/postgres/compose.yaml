@@ -14,7 +14,7 @@ services:
 
   migrate:
     image: ${APP_IMAGE:?}
-    command: [journal, migrate, "postgresql://postgres@db/shop"]
+    command: [journal, store, migrate, "postgresql://postgres@db/shop"]
     environment:
       PGPASSWORD: ${ADMIN_PASSWORD:?}
     depends_on:
