@@ -1,4 +1,4 @@
-"""Draw docs/peers.svg from the saved output of `python -m benchmarks jobs`."""
+"""Draw docs/peers.svg from the saved output of `python -m benchmarks events` and `python -m benchmarks jobs`."""
 
 import pathlib
 import re
@@ -7,27 +7,42 @@ from collections.abc import Iterator
 from html import escape
 from typing import NamedTuple
 
-RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results" / "jobs.md"
+RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results"
 CHART = pathlib.Path(__file__).parent / "peers.svg"
 
-ROW = re.compile(r"^\| dbos (\S+) \| realistic \| (\d+) \| (\d+) \| (\d+) \| (\d+) \|", re.MULTILINE)
-ROUND_TRIP = re.compile(r"One round trip took ([\d.]+) ms")
-SEVERAL_ROUNDS = re.compile(r"Rounds: (?!1\.)(\d+)")
+EVENT_WORKLOADS = {
+    "Append, one writer": "Append",
+    "Append, 32 threads": "Append from 32 threads",
+    "Append 100 at once": "Append 100 at once",
+    "Load, decide, append": "Load, decide, append",
+    "Read a stream of 50": "Read a stream of 50",
+    "Rebuild a growing state": "The same without `pure=True`",
+    "The same with pure=True": "Rebuild a state that grows to 400 items",
+    "Run an effect per event": "`consume`, one effect per event",
+    "Update a read model": "`project`",
+}
+"""The label of each row in the chart, and in the benchmark's output."""
+WORKERS = {"1 worker": 1, "4 workers": 4}
 
-WIDTH = 760
+WIDTH = 800
 MARGIN = 20
-TITLE_HEIGHT = 50
-PAIR_HEIGHT = 42
-BARS_LEFT = 235
-BAR_WIDTH_MAX = 460
-BAR_HEIGHT = 15
+HEADER_HEIGHT = 66
+PAIR_HEIGHT = 34
+COLUMNS_LEFT = 205
+COLUMN_WIDTH = 195
+LEGEND_LEFT = 470
+LEGEND_ENTRY_WIDTH = 130
+BAR_WIDTH_MAX = 120
+BAR_HEIGHT = 12
 LINE_HEIGHT = 16
-CAPTION_CHARS_MAX = 108
+CAPTION_CHARS_MAX = 118
 
 # The picture has its own background, so it stays readable on a page whose theme differs from the system's.
 STYLE = """
 text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 .title { font-size: 15px; font-weight: 600 }
+.heading { font-size: 12px; font-weight: 600 }
+.rate { font-size: 11px }
 .note { font-size: 12px; fill: #59636e }
 .card { fill: #fff; stroke: #d1d9e0 }
 .own { fill: #0969da }
@@ -42,36 +57,44 @@ text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 """
 
 
-class Result(NamedTuple):
-    """The rates of the realistic job in one setting, in jobs per second."""
+class Rates(NamedTuple):
+    """The events or jobs per second of both systems in one workload."""
 
-    round_trip_ms: str
-    version: str
-    workers: int
-    concurrency: int
-    own_rate: int
-    peer_rate: int
+    own: float
+    peer: float
 
 
-def render(output: str) -> str:
-    """Return the chart for a benchmark's output, whose first line describes the machine."""
-    results = list(parse(output))
-    if not results:
-        raise ValueError(f"{RESULTS} has no comparison with DBOS; install the `compare` group and measure again")
+class Column(NamedTuple):
+    """The rates in one setting, by the label of their row."""
 
-    elements = list(title(results[0].version))
-    highest = max(max(result.own_rate, result.peer_rate) for result in results)
-    y = TITLE_HEIGHT
-    for result in results:
-        elements += pair(result, highest, y)
-        y += PAIR_HEIGHT
+    heading: str
+    rows: dict[str, Rates]
 
-    machine = output.partition(";")[0]
-    rounds = SEVERAL_ROUNDS.search(output)
-    runs = f"Medians of {rounds[1]} rounds" if rounds else "Single runs"
+
+def render(results: pathlib.Path) -> str:
+    """Return the chart for a directory of results."""
+    events = (results / "events.md").read_text(encoding="utf-8")
+    jobs = (results / "jobs.md").read_text(encoding="utf-8")
+    panels = [
+        ("Events per second", find(r"(eventsourcing \S+) uses", events), list(event_columns(events))),
+        ("Jobs per second", find(r"\| (dbos \S+)", jobs).upper(), [*job_columns(jobs), limit_column(jobs)]),
+    ]
+
+    elements: list[str] = []
+    y = 0
+    for title, peer, columns in panels:
+        elements += header(title, peer, y)
+        y += HEADER_HEIGHT
+        elements += grid(columns, y)
+        y += PAIR_HEIGHT * len(columns[0].rows)
+
+    machine = events.partition(";")[0]
     caption = (
-        "Each job runs a step, two effects under a concurrency limit, and a short sleep. "
-        f"Each worker runs {results[0].concurrency} jobs at once. {runs}, with PostgreSQL on the same machine: {machine}."
+        "Longer is better, and each pair of bars has its own scale. Times are round trips to the server. "
+        "Events have about 60 bytes, and a rebuild uses no snapshot. "
+        "On PostgreSQL, eventsourcing is shown with the faster of two settings. "
+        "A job runs a step, two effects and a short sleep, or two 50 ms calls under a full concurrency limit. "
+        f"Only effect-journal records a call before it runs. Medians, with {machine}, which also run PostgreSQL."
     )
     for words in textwrap.wrap(caption, CAPTION_CHARS_MAX):
         y += LINE_HEIGHT
@@ -79,29 +102,94 @@ def render(output: str) -> str:
     return document(elements, y + LINE_HEIGHT)
 
 
-def parse(output: str) -> Iterator[Result]:
-    """Yield the results of the realistic job. The paragraph before each table gives the time of a round trip."""
-    for row in ROW.finditer(output):
-        round_trip_ms = ROUND_TRIP.findall(output, 0, row.start())[-1]
-        yield Result(round_trip_ms, row[1], *map(int, row.groups()[1:]))
+def event_columns(output: str) -> Iterator[Column]:
+    """Yield the rates of small events for each store. They are in the first table of its section."""
+    for section in output.split("\n## ")[1:]:
+        systems = cells("Workload", section)
+        rows = {}
+        for label, workload in EVENT_WORKLOADS.items():
+            row = dict(zip(systems, cells(workload, section), strict=True))
+            peers = [number(row[system]) for system in systems if system.startswith("eventsourcing")]
+            rows[label] = Rates(number(row["journal"]), max(peers))
+        is_local = section.startswith("Local files")
+        yield Column("Local (LMDB, SQLite)" if is_local else f"PostgreSQL, {round_trip(section)}", rows)
 
 
-def title(version: str) -> Iterator[str]:
-    """Yield the title and the legend."""
-    yield text(MARGIN, 30, "Jobs per second (more is better)", "title")
-    for x, label, style in ((505, "effect-journal", "own"), (635, f"DBOS {version}", "peer")):
-        yield bar(x, 18, BAR_HEIGHT, style)
-        yield text(x + 21, 30, label)
+def job_columns(output: str) -> Iterator[Column]:
+    """Yield the rates of the realistic job at each distance from the server."""
+    for section in output.split("\nJobs per second from a backlog")[1:]:
+        peer = find(r"\| (dbos \S+)", section)
+        rows = {}
+        for label, workers in WORKERS.items():
+            _, own_rate, peer_rate, *_ = cells(f"{peer} | realistic | {workers}", section)
+            rows[label] = Rates(number(own_rate), number(peer_rate))
+        yield Column(f"PostgreSQL, {round_trip(section)}", rows)
 
 
-def pair(result: Result, highest: int, y: int) -> Iterator[str]:
-    """Yield the label and the two bars of a result."""
-    workers = "1 worker" if result.workers == 1 else f"{result.workers} workers"
-    yield text(MARGIN, y + 20, f"{workers}, {result.round_trip_ms} ms round trip")
-    for rate, style in ((result.own_rate, "own"), (result.peer_rate, "peer")):
-        width = round(BAR_WIDTH_MAX * rate / highest)
-        yield bar(BARS_LEFT, y, width, style)
-        yield text(BARS_LEFT + width + 6, y + 12, f"{rate:,}")
+def limit_column(output: str) -> Column:
+    """Return the rates of jobs under a full concurrency limit."""
+    rows = {}
+    for label, workers in WORKERS.items():
+        section = find(rf"(?s)Workers: {workers},(.*)", output)
+        own_rate = find(r"Jobs per second, journal .*\*\*(.+)\*\*", section)
+        peer_rate = find(r"Jobs per second, dbos .*\*\*(.+)\*\*", section)
+        rows[label] = Rates(number(own_rate), number(peer_rate))
+    conditions = find(r"Workers: (.*)", output)
+    return Column(f"Full limit, {round_trip(conditions)}", rows)
+
+
+def round_trip(section: str) -> str:
+    """Return the time of a round trip, with its unit."""
+    time = find(r"One round trip took (\S+ ms)", section)
+    return "< 0.1 ms" if time == "0.0 ms" else time
+
+
+def cells(start: str, section: str) -> list[str]:
+    """Return the other cells of the first table row that begins with `start`."""
+    return find(rf"\n\| {re.escape(start)} \| (.*) \|", section).split(" | ")
+
+
+def find(pattern: str, output: str) -> str:
+    """Return the group of the first match."""
+    match = re.search(pattern, output)
+    if match is None:
+        raise ValueError(f"no saved result matches {pattern}; measure again as benchmarks/README.md describes")
+    return match[1]
+
+
+def number(cell: str) -> float:
+    """Parse a number that may have thousands separators."""
+    return float(cell.replace(",", ""))
+
+
+def header(title: str, peer: str, y: int) -> Iterator[str]:
+    """Yield the title and the legend of a panel."""
+    yield text(MARGIN, y + 30, title, "title")
+    x = LEGEND_LEFT
+    for label, style in (("effect-journal", "own"), (peer, "peer")):
+        yield bar(x, y + 19, BAR_HEIGHT, style)
+        yield text(x + 18, y + 30, label)
+        x += LEGEND_ENTRY_WIDTH
+
+
+def grid(columns: list[Column], y: int) -> Iterator[str]:
+    """Yield the labels, the headings and the bars of a panel."""
+    for row, label in enumerate(columns[0].rows):
+        yield text(MARGIN, y + row * PAIR_HEIGHT + 17, label)
+    x = COLUMNS_LEFT
+    for column in columns:
+        yield text(x, y - 9, column.heading, "heading")
+        for row, rates in enumerate(column.rows.values()):
+            yield from pair(rates, x, y + row * PAIR_HEIGHT)
+        x += COLUMN_WIDTH
+
+
+def pair(rates: Rates, x: int, y: int) -> Iterator[str]:
+    """Yield two bars with their rates. The longer one has the full width."""
+    for rate, style in ((rates.own, "own"), (rates.peer, "peer")):
+        width = round(BAR_WIDTH_MAX * rate / max(rates))
+        yield bar(x, y, width, style)
+        yield text(x + width + 5, y + 10, f"{rate:,.0f}", "rate")
         y += BAR_HEIGHT + 1
 
 
@@ -129,4 +217,4 @@ def document(elements: list[str], height: int) -> str:
 
 
 if __name__ == "__main__":
-    CHART.write_text(render(RESULTS.read_text(encoding="utf-8")), encoding="utf-8")
+    CHART.write_text(render(RESULTS), encoding="utf-8")

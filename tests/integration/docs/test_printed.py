@@ -29,7 +29,7 @@ def test_generated_page_is_up_to_date(name: str) -> None:
 def test_chart_is_up_to_date() -> None:
     charts = script("charts")
 
-    assert charts.render(charts.RESULTS.read_text(encoding="utf-8")) == charts.CHART.read_text(encoding="utf-8")
+    assert charts.render(charts.RESULTS) == charts.CHART.read_text(encoding="utf-8")
 
 
 def test_every_command_is_documented_and_has_help() -> None:
