@@ -143,7 +143,7 @@ def _print_cursor(cursor: CursorStatus, path: str) -> None:
         f"{common.format_seconds(cursor.lag_seconds)} behind"
     )
     if cursor.error:
-        _print_error(cursor.error)
+        common.print_line(f"    {cursor.error}")
     if cursor.position:
         common.print_line(f"    Event {cursor.op_id!r} of stream {cursor.stream!r}, at position {cursor.position}")
     common.print_line(f"    {cursor.advice}")

@@ -449,6 +449,7 @@ class CursorStatus(msgspec.Struct, _Response, frozen=True):
 
             - `error`: the consumer raised an exception, at this event or a later one.
             - `resolved`: the effect is no longer uncertain, and the consumer has not continued yet.
+            - `restored`: a new effect waits until the restore is confirmed.
             - `corrupt`: a record that the consumer needs is corrupt.
             - `unusable`: an unread event was compacted, or the cursor is outside the log. If more than 250 streams were
               compacted or reset, a cursor of all streams is checked only for its first unread event.

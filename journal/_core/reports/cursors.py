@@ -30,6 +30,7 @@ _ADVICE: Final = {
     "error": "Fix the cause, and restart the consumer if it has ended. No event is skipped.",
     "uncertain": "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
     "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
+    "restored": "Confirm the restore, and wait for the grace period and the next retry. If reconcile fails, fix that.",
     "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
     "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again.",
     "orphaned": "Make intents return this key again, or check the provider and resolve the effect.",
@@ -118,6 +119,10 @@ def _with_failure(reader: _store.Reader, status: CursorStatus, failure: records.
     record = ledger.record_of(state)
     if failure.reason == "uncertain" and (record is None or record.phase != "uncertain" or record.via == "resolve"):
         return replace(status, key=key, reason="resolved")
+    if failure.reason == "unresolved" and state is None:  # Only a lookup after a restore leaves no record.
+        return replace(
+            status, error="The effect is held after a restore.", is_stuck=failure.is_stuck, reason="restored"
+        )
     is_running = status.is_running or failure.reason == "in_flight"
     error = cause_of(reader, state, is_running=is_running) if state and record else None
     error = error or f"The consumer has stopped at an effect ({failure.reason})."

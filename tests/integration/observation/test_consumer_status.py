@@ -169,6 +169,25 @@ def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) ->
         assert only_cursor(j).op_id == "new"
 
 
+def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, location: Any) -> None:
+    with journal.open(tmp_path / "original") as j:
+        j.append("orders", {}, op_id="kept")
+        j.backup(tmp_path / "backup")
+        lost = j.append("orders", {}, op_id="lost")
+    journal.restore(tmp_path / "backup", location)
+    with journal.open(location) as j:
+        consumer = BackgroundCall(lambda: j.consume("receipts", intents=bouncing_mail, start="beginning"))
+        read_model = BackgroundCall(lambda: j.project("sales", apply=print, checkpoint=lambda: lost.position))
+        wait_until(lambda: [cursor.reason for cursor in Admin(j).status().cursors] == ["restored", "error"])
+    consumer.result()
+    read_model.result()
+
+    output = run("status", location).stdout
+
+    assert "Confirm the restore, and wait" in output
+    assert "rebuild anything derived from later events" in output
+
+
 def test_search_behind_many_jobs_uses_the_streams_unless_they_are_many_too(location: Any) -> None:
     app = journal.App(location)
 
