@@ -114,7 +114,7 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
     lines = [
         f"The journal is a restored copy from {common.format_time(restored.at)}, and starts no new effect until that is confirmed.",
         f"Jobs that may have lost records: {restored.jobs:,}. They look up each effect before they run it.",
-        "Journal.recover() also looks up the effects of the operations from before the confirmation.",
+        "Consumers and recover() also look up the effects of the events from before the confirmation.",
     ]
     if restored.without_lookup:
         lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")
@@ -125,7 +125,8 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
         "looked up by that key."
     )
     lines.append(
-        "Calls outside a job or recover(), and work that you submit after the confirmation, are not looked up."
+        "Calls outside a job, a consumer or recover(), and events and jobs from after the confirmation, are not looked "
+        "up. A lost request that a client retries after the confirmation therefore runs its effects again."
     )
     return lines
 
