@@ -34,6 +34,6 @@ def check_journal(j: Journal, logs: Iterable[Path], kills: int) -> Checks:
         audit.compare(on_progress=lambda _done: None)
     contradictions = [str(discrepancy) for discrepancy in found if discrepancy.line is not None]
     missing = audit.records - audit.covered
-    if missing > kills * _LINES_PER_KILL_MAX:
+    if missing > kills * _LINES_PER_KILL_MAX or not audit.covered:
         contradictions.append(f"more log lines are missing than {kills} kills can explain")
     return Checks(corruption, contradictions, audit.records, missing)

@@ -176,7 +176,7 @@ class Trial:
             )
             problems[f"duplicated at the {kind} provider"] = counts.duplicated
             problems[f"lost at the {kind} provider"] = counts.lost
-            if kind is not Kind.QUERYABLE:
+            if kind is not Kind.QUERYABLE or counts.uncertain > self.kills:  # A kill interrupts at most one effect.
                 problems[f"uncertain at the {kind} provider"] = counts.uncertain
         return Result(self.kills, providers, [f"{count} {problem}" for problem, count in problems.items() if count])
 
