@@ -39,6 +39,8 @@ class Rejected(httpx.HTTPStatusError):
     Tell the journal what a refusal means for your effect: `@app.effect(permanent=Rejected)` makes it final, and
     `not_performed=Rejected` retries it. With neither, the journal assumes that the effect may have happened. The
     attribute `response` has the status and the body.
+
+    In the `run` of an `Intent`, catch it. Return a value to make the refusal final, or raise `NotPerformed` to retry.
     """
 
 
