@@ -184,4 +184,6 @@ def structured(logger: Any) -> Any:
 
 
 def _render(_: Any, __: str, fields: MutableMapping[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
-    return ("%s", format_line(fields.pop("event"), fields)), {"extra": fields}
+    # Error trackers group records by their format string, so each event needs its own.
+    event = fields.pop("event")
+    return (f"{event}%s", format_line(event, fields).removeprefix(event)), {"extra": fields}

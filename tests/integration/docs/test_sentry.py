@@ -1,0 +1,50 @@
+"""Run the monitoring guide's setup for Sentry with the real SDK."""
+
+import json
+import os
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+from tests.integration.docs.pages import ROOT, write_files
+
+PROGRAM = """
+import json, queue, threading
+import journal, sentry_sdk
+from tracking import app
+
+events = queue.Queue()
+sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
+
+@app.handler
+def charge(order: int) -> None:
+    raise ValueError("no such card")
+
+def charges(event):
+    return [journal.Intent("charge", run=lambda: 1 / 0)]
+
+charge.submit(7, id="7")
+app.recover()
+with journal.open(":memory:") as j:
+    j.append("orders", 7, op_id="7")
+    retry = journal.Retry(initial=0.001)
+    threading.Thread(target=lambda: j.consume("charges", intents=charges, start="beginning", retry=retry)).start()
+    print(json.dumps([events.get(timeout=60), events.get(timeout=60)]))
+"""
+
+
+def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "docs/production/observe.md")
+
+    printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
+
+    job, consumer = json.loads(printed)
+    assert job["exception"]["values"][-1]["value"] == "no such card"
+    assert consumer["logentry"]["message"].startswith("consumer_stuck")
+    assert consumer["extra"]["attempt"] == 10
+    assert "ZeroDivisionError" in consumer["extra"]["error"]
+    assert "ZeroDivisionError" in consumer["extra"]["traceback"]
+    assert sum(each["message"].startswith("consumer_failed") for each in consumer["breadcrumbs"]["values"]) == 9
