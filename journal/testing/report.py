@@ -8,6 +8,8 @@ from typing import Any, Final
 import msgspec
 
 CATEGORIES: Final = ("duplicated", "lost", "unsettled", "uncertain", "overlooked", "unreached")
+WITHIN_GRACE: Final = "the scenario ended during the grace period"
+_GRACE_HINT: Final = "`Journal.recover` does not wait for the grace period to end. Use `grace=0` in the scenario."
 _SHOWN_MAX: Final = 5
 """Violations shown per category. One bug often causes the same violation at many crash points."""
 _HINTS: Final = {
@@ -119,8 +121,8 @@ class CrashReport(msgspec.Struct, frozen=True):
             lines += [f"{category}: {violation}" for violation in violations[:_SHOWN_MAX]]
             if len(violations) > _SHOWN_MAX:
                 lines.append(f"{category}: and {len(violations) - _SHOWN_MAX} more")
-            if violations:
-                lines.append(f"hint: {_HINTS[category]}")
+            hints = {_GRACE_HINT if each.reason.endswith(WITHIN_GRACE) else _HINTS[category] for each in violations}
+            lines += [f"hint: {hint}" for hint in sorted(hints)]
         if lines:
             lines.append("hint: To reproduce a crash, pass its number to journal.testing.after_crash.")
             raise AssertionError("\n".join([str(self), *lines]))

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+import journal
 from journal import App, NotPerformed, current_attempt
 from journal.testing import FakeProvider, ManualClock, crash_points, fast_forward
 
@@ -96,3 +97,18 @@ def test_scenario_that_ends_during_the_recovery_is_explained(only_crash: Callabl
     (violation,) = crash_points(end_within_the_rate_period, bank).unsettled
 
     assert "job 'a' was still waiting (limit) when the scenario ended" in violation.reason
+
+
+def test_recover_that_stops_in_the_grace_period_is_explained(only_crash: Callable[[int], None]) -> None:
+    provider = FakeProvider(proves_absence=True)
+    intent = journal.Intent("a", run=lambda: provider.deliver("a"), reconcile=lambda _: provider.find("a"))
+
+    def recover_once(path: str) -> None:
+        with journal.open(path, grace=3600) as j:
+            j.append("orders", 1, op_id="1")
+            j.recover(intents=lambda _: [intent])
+
+    only_crash(1)
+
+    with pytest.raises(AssertionError, match=r"during the grace period\nhint: .* Use `grace=0`"):
+        crash_points(recover_once, provider).check()
