@@ -108,6 +108,17 @@ def test_rebuild_and_snapshot_remove_the_events_that_a_restore_lost() -> None:
             assert read_message(response.iter_lines())["id"] == str(position)
 
 
+def test_query_gets_503_while_the_read_model_is_behind() -> None:
+    server = pathlib.Path("server.py")
+    source = server.read_text(encoding="utf-8").replace("timeout=10", "timeout=0.01")
+    server.write_text(f"{source}balances.apply = lambda events: 1 / 0\n", encoding="utf-8")
+
+    with serve() as (_, client):
+        position = post(client, "/accounts?name=ann&email=a")
+
+        assert client.get(f"/richest?position={position}").status_code == 503
+
+
 def test_read_model_refuses_a_page_that_was_read_before_a_rebuild() -> None:
     program = """
 import journal, balances, events
