@@ -122,7 +122,10 @@ async def make_transfer(transfer: Transfer) -> dict[str, int]:
 
 @api.get("/statements/{name}")
 async def read_statement(name: str, position: int = 0) -> dict[str, object]:
-    await j.wait_for_cursor("statements", position)
+    try:
+        await j.wait_for_cursor("statements", position)
+    except TimeoutError as error:
+        raise HTTPException(503, "the statements are behind; send the request again") from error
     lines = await to_thread(statements.lines, f"account-{name}")
     return {"balance": sum(cents for _, cents in lines), "lines": lines}
 
