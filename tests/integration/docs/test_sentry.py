@@ -18,7 +18,7 @@ from tracking import app
 events = queue.Queue()
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
 
-@app.handler
+@app.handler(retry=journal.Retry(attempts=1))
 def charge(order: int) -> None:
     raise ValueError("no such card")
 
