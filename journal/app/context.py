@@ -263,10 +263,13 @@ def calling_scope(opener: SessionOpener) -> JobScope | None:
 def caller_root(session: Session) -> int:
     """Return the `JobRecord.root` for work that the current code starts, even in an effect, a step or a hook."""
     current = _current.get()
-    if current is None or current.session.registry is not session.registry:
+    if current is not None and current.session.registry is session.registry:
+        job = current.execution.job
+        return job.root or job.operation
+    scope = current_scope.get()
+    if scope is None or scope.attempt is None or scope.attempt.journal_id != session.ctx.store.journal_id:
         return 0
-    job = current.execution.job
-    return job.root or job.operation
+    return scope.attempt.entry.operation  # An effect of `recover` or `consume` acts for its event.
 
 
 def new_message_id(execution: Execution | None, target: tuple[str, ...]) -> str | None:

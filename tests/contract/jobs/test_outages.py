@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from journal import App, EffectUnresolvedError, NotPerformed, Retry, Uncertain
+from journal import App, Committed, EffectUnresolvedError, Intent, NotPerformed, Retry, Uncertain
 from journal._core.jobs.running.recording import JobRecorder
 from journal._store import OwnerStatus
 from journal.app.worker.services import Services
@@ -50,6 +50,30 @@ def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
     site.run()
     assert site.done == ["reserve", 1, 2, "reserve"]
     assert child.job("c").result(0) == "found"
+
+
+@pytest.mark.lmdb
+def test_job_that_an_intent_submits_looks_up_the_effects_that_a_restore_has_lost(
+    site: Site, app: App, tmp_path: Path
+) -> None:
+    mail = app.effect(name="mail")(lambda order: site.done.append(order))
+    mail.reconcile(lambda order: "found" if order in site.done else None)
+    confirm = app.handler(name="confirm")(lambda order: mail(order))
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("submit"), run=lambda: confirm.submit(event.op_id, id=event.op_id).id)]
+
+    app.journal.append("orders", {}, op_id="7")
+    app.journal.backup(tmp_path / "backup")
+    app.journal.recover(intents=intents)
+    site.run()
+
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    app.journal.recover(intents=intents)
+    site.run()
+    assert site.done == ["7"]
+    assert confirm.job("7").result(0) == "found"
 
 
 @pytest.mark.lmdb
