@@ -220,24 +220,28 @@ class LogAudit:
     def compare(self, on_progress: Callable[[int], None]) -> None:
         """Compare the lines that were read with the journal. Progress is in lines."""
         lines = self._sorted(on_progress)
-        line = first = next(lines, None)
+        line = next(lines, None)
+        has_started = False  # Only the line of a commit shows where the logs begin. Others can refer to old records.
         for entry in self._journal.log():
             if line is None and entry.position > self._initial_head:
                 break
-            is_inside = line and first and first.position <= entry.position
+            has_lines_left = line is not None
             expected = _event_of(entry)
             is_covered = False
             while line and line.position <= entry.position:
                 if problem := _compare(line, entry, expected):
                     self._report(Discrepancy(line.position, problem, line.path, line.number))
+                has_started |= bool(line.event)
                 is_covered |= line.position == entry.position and line.event == expected
                 line = next(lines, None)
             self.records += expected is not None or entry.kind == "corrupt"
             self.covered += is_covered
+            is_inside = has_started and has_lines_left
             if expected and is_inside and not is_covered and (self._has_info or _is_warning(expected, entry.fields)):
                 self._report(Discrepancy(entry.position, f"missing log line {expected} for {_subject_of(entry)}"))
-        problem = f"no such record; the journal ends at position {self._journal.head()}"
+        head = self._journal.head()
         while line:
+            problem = f"{_no_record(line)}; the journal ends at position {head}"
             self._report(Discrepancy(line.position, problem, line.path, line.number))
             line = next(lines, None)
 
@@ -282,12 +286,19 @@ def _subject_of(entry: LogEntry) -> str:
     return str(fields.get("op_id") or fields.get("stream") or entry.kind)
 
 
+def _no_record(line: Line) -> str:
+    """Describe a line whose record does not exist, so that an operator can repeat the work."""
+    fields = line.copies[0]
+    names = [f"{name}={fields[name]!r}" for name in ("event", *_IDENTITY_FIELDS) if name in fields]
+    return f"no such record ({', '.join(names)})"
+
+
 def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
     """Describe how a line differs from the first record at or after its position, or return an empty string."""
     if line.position < entry.fields.get("first", entry.position):
-        return "no such record"
+        return _no_record(line)
     if entry.kind == "gap" and line.position < entry.position:
-        return "no such record; it was lost in a restore"
+        return f"{_no_record(line)}; it was lost in a restore"
     if entry.kind in ("pruned", "corrupt"):
         return ""
     if line.event and line.event != expected:

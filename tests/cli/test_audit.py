@@ -71,7 +71,18 @@ def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, la
 
     (found,) = audit_findings(backup, log)
 
-    assert (found["position"], found["problem"]) == (2, "no such record; it was lost in a restore")
+    assert found["position"] == 2
+    assert found["problem"].endswith("stream='s', sequence=2, op_id='lost'); it was lost in a restore")
+
+
+def test_warning_about_an_old_event_does_not_require_the_old_lines(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    with journal.open(path) as j:
+        j.append_all("s", [("first", 1), ("second", 2)])
+    with journal.open(path, logger=json_logger(log)) as j:
+        assert j.recover(intents=lambda event: [journal.Intent(event.op_id, run=lambda: 1 / 0)]).stopped
+
+    assert run("audit", "logs", path, log).exit_code == 0
 
 
 def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
