@@ -30,7 +30,7 @@ _ADVICE: Final = {
     "error": "Fix the cause, and restart the consumer if it has ended. No event is skipped.",
     "uncertain": "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
     "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
-    "restored": "Confirm the restore, and wait for the grace period and the next retry. If reconcile fails, fix that.",
+    "restored": "It runs at the first retry after the confirmation and the grace period. If reconcile fails, fix that.",
     "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
     "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again.",
     "orphaned": "Make intents return this key again, or check the provider and resolve the effect.",

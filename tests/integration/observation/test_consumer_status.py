@@ -184,7 +184,7 @@ def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, l
 
     output = run("status", location).stdout
 
-    assert "Confirm the restore, and wait" in output
+    assert "at the first retry after the confirmation" in output
     assert "rebuild anything derived from later events" in output
 
 
