@@ -388,9 +388,8 @@ class JobRecord(Stored, frozen=True, tag=7):
         has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
         root: The position of the operation of the first job in the chain of jobs that submitted this one, as children or
-            in any other way; 0 if no job did. If an effect of `recover` has started the chain, it is the position of
-            that effect's event. It is -1 if the chain starts with a tick or an outbox entry from before the
-            confirmation of a restore.
+            in any other way; 0 if no job did. It is -1 if the chain starts with a tick or an outbox entry from before the
+            confirmation of a restore. If it starts with an effect of an event from that time, it is that event's position.
         cancels_children: Whether the job's descendants still have to be cancelled.
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.

@@ -54,6 +54,7 @@ class Driver(msgspec.Struct, eq=False):
                 is_lookup=False,
                 forget_after=self.handle.forget_after,
                 store=store,
+                root=request.root,
             )
         elif type(request) is Reconcile:
             attempt = RunningAttempt(request.entry, store.journal_id, None, is_lookup=True)

@@ -90,6 +90,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
         deadline: The end of `run_timeout`, in `time.monotonic()` seconds.
         forget_after: The option of the app, in nanoseconds.
         store: The journal, if this is a real call of `run`.
+        root: As in `EffectCall`.
         helpers: The names of the helpers from `journal.contrib` that were called.
         has_acted: Set by a helper before its request can take effect, and cleared only if the request is refused.
     """
@@ -100,6 +101,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
     is_lookup: bool
     forget_after: int | None = None
     store: Reader | None = None
+    root: int = 0
     helpers: list[str] = []
     has_acted: bool = False
 

@@ -269,7 +269,7 @@ def caller_root(session: Session) -> int:
     scope = current_scope.get()
     if scope is None or scope.attempt is None or scope.attempt.journal_id != session.ctx.store.journal_id:
         return 0
-    return scope.attempt.entry.operation  # An effect of `recover` or `consume` acts for its event.
+    return scope.attempt.root
 
 
 def new_message_id(execution: Execution | None, target: tuple[str, ...]) -> str | None:

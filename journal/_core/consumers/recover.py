@@ -170,8 +170,10 @@ class JournalSource:
         call.consumer = self._consumer
         progress = Progress(call)
         mark = self._restore
-        if mark and intent.reconcile is not None and may_have_lost(mark, position):
-            progress.restore = mark
+        if mark and may_have_lost(mark, position):
+            call.root = position
+            if intent.reconcile is not None:
+                progress.restore = mark
         return PlannedEffect(intent, call.encoded_key, progress)
 
     def prefetch(self, operations: list[_Operation]) -> requests.Steps[None]:

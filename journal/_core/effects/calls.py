@@ -65,6 +65,8 @@ class EffectCall(msgspec.Struct):
         operation: The position of the operation that caused the effect, or 0.
         function: The function of an `App`'s effect, which `intent.run` calls.
         consumer: The name of the consumer that makes the call, if any.
+        root: The `JobRecord.root` of the jobs that `intent.run` submits. It is `operation` if a restore may have lost
+            those jobs, and otherwise 0.
     """
 
     ctx: Context
@@ -79,6 +81,7 @@ class EffectCall(msgspec.Struct):
     retry_failed: RetryFailed = True
     function: Callable[..., object] | None = None
     consumer: str = ""
+    root: int = 0
 
     def mismatch(self, entry: EffectEntry) -> str | None:
         """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""

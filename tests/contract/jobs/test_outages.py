@@ -15,6 +15,7 @@ from journal._core.jobs.running.recording import JobRecorder
 from journal._store import OwnerStatus
 from journal.app.worker.services import Services
 from journal.errors import EffectConflictError, EffectInFlightError, JournalBusyError
+from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash
 from tests.support.keys import key_in_job
 from tests.support.postgres import free_port
@@ -74,6 +75,23 @@ def test_job_that_an_intent_submits_looks_up_the_effects_that_a_restore_has_lost
     site.run()
     assert site.done == ["7"]
     assert confirm.job("7").result(0) == "found"
+
+
+def test_forgotten_id_that_a_late_consumer_submits_runs_its_child_again() -> None:
+    clock = ManualClock()
+    mails: list[str] = []
+    with contextlib.closing(App(":memory:", retention=100, forget_after=100, clock=clock)) as app:
+        mail = app.effect(name="mail")(lambda user: mails.append(user))
+        remind = app.handler(name="remind")(lambda user: mail(user))
+        welcome = app.handler(name="welcome")(lambda user: remind.submit(user, id=user, delay=50).id)
+        app.journal.append("users", {}, op_id="ann")
+        welcome.submit("ann", id="ann")
+        fast_forward(app, clock, until=120)  # The parent's ID is forgotten, but not the child's.
+
+        app.journal.recover(intents=lambda _: [Intent("submit", run=lambda: welcome.submit("ann", id="ann").id)])
+        fast_forward(app, clock)
+
+    assert mails == ["ann", "ann"]
 
 
 @pytest.mark.lmdb
