@@ -3,7 +3,6 @@
 import contextlib
 import json
 import shutil
-import tomllib
 from collections import Counter
 from datetime import timedelta
 from pathlib import Path
@@ -20,22 +19,17 @@ from tests.integration.releases.edits import EDITS
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
-VERSION = tomllib.loads((RELEASES.parents[2] / "pyproject.toml").read_text())["project"]["version"]
-CHECKSUMS = {"v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0"}
-
-
-def as_parameter(fixture: Fixture) -> Any:
-    """Mark a fixture. One of the current release runs nightly if it repeats the work of an earlier release."""
-    marks = [getattr(pytest.mark, fixture.store)]
-    is_current = f"v{VERSION}".startswith(f"{fixture.release}.")
-    namesakes = list(RELEASES.glob(f"v*/{fixture.store}/{fixture.name}"))
-    if is_current and (len(namesakes) > 1 or fixture.name == "migrated"):
-        marks.append(pytest.mark.slow(nightly=True))
-    return pytest.param(fixture, id=f"{fixture.release}-{fixture.name}-{fixture.store}", marks=marks)
-
+CHECKSUMS = {
+    "v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0",
+    "v0.5": "74e12f29df03c1443f76cba9b4e8a8d05dcef0a6eaa5ae04664aed63ce7293ae",
+}
 
 FIXTURES = [
-    as_parameter(Fixture(release, directory.name, store))
+    pytest.param(
+        Fixture(release, directory.name, store),
+        id=f"{release}-{directory.name}-{store}",
+        marks=getattr(pytest.mark, store),
+    )
     for release in CHECKSUMS
     for store in STORES
     for directory in sorted((RELEASES / release / store).glob("*/"))
@@ -202,3 +196,20 @@ def test_version_0_4_left_snapshots_compacted_streams_cursors_and_unfinished_eff
 @pytest.mark.parametrize("name, waiting, refused", [("jobs", 2, 0), ("events", 1, 1), ("backup", 1, 0)])
 def test_version_0_4_left_outbox_entries(name: str, waiting: int, refused: int) -> None:
     assert Fixture("v0.4", name, "postgres").report()["before"]["outbox"] == [waiting, refused]
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_5_left_consumers_published_values_and_held_slots(store: str) -> None:
+    seen = Fixture("v0.5", "consumers", store).report()["result"]
+    progress = Fixture("v0.5", "progress", store).report()
+    reasons = {name: job["reason"] for name, job in progress["before"]["jobs"].items()}
+
+    assert {name for name, (_, is_stuck) in seen["cursors"].items() if is_stuck} == {"stuck", "lost model"}
+    assert (seen["read_lost"], seen["read_compacted"]) == ("InvalidCursorError", "CompactedCursorError")
+    assert (seen["blind"], seen["passed"], seen["events_after_snapshot"]) == ("uncertain", 1, 1)
+    assert seen["balances"] == {"ann": 84, "bob": 15, "closed": 7}
+    assert seen["streams"] == ["ann", "bob", "closed"]
+    assert reasons["export/killed-after"] == "abandoned"
+    assert reasons["export/in line"] == "limit"
+    assert reasons["trip/unlisted"] == "code-changed"
+    assert progress["result"]["export/sleeping"]["status"] == ["started", {"uploaded": "sleeping"}, "done"]
