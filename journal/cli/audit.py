@@ -170,8 +170,8 @@ def logs(
 ) -> None:
     """Check that your service's log files match the journal's records.
 
-    Every log line must match its record. Every record between the first and the last line must have a log line. If the
-    logs have no info events, only warnings are required. The command reports how many records the logs cover.
+    Every log line must match its record. Every record between the first logged commit and the last line must have a log
+    line. If the logs have no info events, only warnings are required. The command reports how many records they cover.
 
     Exits with 1 if there are differences, if a line of this journal cannot be read, or if no record is covered.
     """

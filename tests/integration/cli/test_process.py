@@ -293,8 +293,9 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
         "import journal, os, sys; j = journal.open(sys.argv[1]); "
         "j.effect('mail-7', run=lambda: os._exit(0), reconcile=print)"
     )
-    subprocess.run([sys.executable, "-c", killed, path], check=True)
     with journal.open(path, logger=json_logger(log)) as j:
+        j.append("orders", 0, op_id="0")  # The log begins before the crash.
+        subprocess.run([sys.executable, "-c", killed, path], check=True)
         with pytest.raises(EffectUnresolvedError):
             j.effect("mail-7", run=lambda: "msg-1", reconcile=lambda signal: 1 / 0)
         j.append("orders", 1, op_id="1")
