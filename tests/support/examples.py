@@ -128,7 +128,7 @@ class Example(contextlib.ExitStack):
             self.kill(self._killed.get(timeout=TIMEOUT_SECONDS))
 
     def wait_until_idle(self) -> None:
-        """Wait until no job is running or due."""
+        """Wait until no job is running, is due, or waits only for children that have finished."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             while not self._killed.empty():
@@ -155,7 +155,13 @@ class Example(contextlib.ExitStack):
     def _is_busy(self, job: JobInfo) -> bool:
         if job.status != "waiting":
             return job.status in ("pending", "running")
+        if job.reason == "job" and self._have_children_finished(job):
+            return True  # A worker ends `wait_all` in a later commit than the one that finishes the last child.
         return job.reason == "limit" or (job.due_at is not None and job.due_at <= self.clock())
+
+    def _have_children_finished(self, job: JobInfo) -> bool:
+        children = self.app.jobs(parent=(job.handler, job.id))
+        return all(child.status in ("completed", "failed", "cancelled") for child in children)
 
     def _remove(self, worker: BaseProcess) -> None:
         self.workers.remove(worker)
