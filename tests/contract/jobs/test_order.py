@@ -1,12 +1,16 @@
 """The tasks of a handler continue in the same order in a replay, so they do not get each other's results."""
 
 import asyncio
+import contextlib
 import uuid
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import pytest
 
+from journal import App, EffectFailedError
 from tests.support.service import Site
+from tests.support.stubs import Boom
 from tests.support.threads import BackgroundCall
 
 
@@ -55,3 +59,54 @@ def test_tasks_keep_their_ids_if_the_main_thread_writes_meanwhile(site: Site) ->
     site.run()
 
     assert {part: part_id for job in jobs for part, part_id in job.result(0).items()} == created
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        ["limited step", "effect"],
+        ["limited effect", "effect"],
+        ["publish", "submit"],
+        ["failed effect", *["failed step"] * 3],
+    ],
+    ids=lambda kinds: " and ".join(kinds[:2]),
+)
+def test_concurrent_calls_return_in_the_same_order_in_a_replay(site: Site, app: App, kinds: list[str]) -> None:
+    async def succeed() -> None:
+        pass
+
+    async def fail() -> None:
+        raise Boom
+
+    limit = app.limit("provider", concurrency=10, rate=(100, 1))
+    child = app.handler(name="child")(succeed)
+    calls: dict[str, Callable[[], Awaitable[Any]]] = {
+        "effect": app.effect(name="mail")(succeed),
+        "limited step": app.step(name="price", limit=limit)(succeed),
+        "limited effect": app.effect(name="charge", limit=limit)(succeed),
+        "failed step": app.step(name="check", permanent=Boom)(fail),
+        "failed effect": app.effect(name="ship", permanent=Boom)(fail),
+        "publish": lambda: app.publish_async("stage", 1),
+        "submit": lambda: child.submit_async(id="child"),
+    }
+    orders = []
+
+    @app.handler
+    async def work() -> None:
+        order = []
+
+        async def task(own_kinds: list[str]) -> None:
+            for kind in own_kinds:
+                with contextlib.suppress(EffectFailedError):
+                    await calls[kind]()
+                order.append(kind)
+
+        await asyncio.gather(task(kinds[:1]), task(kinds[1:]))
+        orders.append(order)
+        await app.sleep_async("pause", 60)
+
+    work.submit(id="1")
+    site.run()
+
+    first, replayed = orders
+    assert replayed == first

@@ -112,7 +112,10 @@ class StepInJob(CallInJob[StepCall]):
         """Commit the result together with the call. A step that has changed an argument has to run again."""
         if self.open_call.changed_arguments:
             raise Suspended
-        return self.recorder.record(self.record, write, runs=0, error=None)
+        result = yield from self.recorder.record(self.record, write, runs=0, error=None)
+        if self.spec.limits and isinstance(result, Receipt):  # Their release may take another commit.
+            self.execution.keep_place(self.open_call, self.record)
+        return result
 
     def may_cancel(self) -> bool:
         """Return whether the cancellation of the call stops its coroutine. It does not if the job is being suspended."""
