@@ -303,8 +303,26 @@ def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: 
     assert results == [date(2027, 1, 1)] * 2
 
 
+def test_result_that_cannot_be_stored_parks_the_job_and_names_the_effect(app: App) -> None:
+    @app.effect(idempotent=True)
+    def reserve() -> None:
+        with contextlib.closing(sqlite3.connect(":memory:")) as db:
+            sql.install(db)
+            sql.once(db, lambda: db.execute("SELECT 1"))
+
+    @app.handler
+    def work() -> None:
+        reserve()
+
+    job = work.submit(id="1")
+    app.recover()
+
+    assert job.info().status == "parked"
+    assert "sql.once() in effect 'reserve' of job '1'" in str(job.info().error)
+
+
 def test_result_that_cannot_be_stored_undoes_the_change(app: App, on_sqlite: Database) -> None:
-    with pytest.raises(TypeError, match="returns="):
+    with pytest.raises(TypeError, match=r"sql\.once\(\) in effect \('pay', 1\).*returns="):
         declare(app, with_sqlite3, on_sqlite)(1, object)
 
     assert on_sqlite.payments() == 0
