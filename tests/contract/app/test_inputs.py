@@ -3,16 +3,41 @@
 import asyncio
 import contextlib
 from collections import OrderedDict, abc
+from dataclasses import dataclass
 from http import HTTPMethod, HTTPStatus
 from pathlib import Path, PurePath
-from typing import Any
+from typing import Any, NamedTuple, TypedDict
+from uuid import UUID
 
+import msgspec
+import pydantic
 import pytest
 
 from journal import App
 from journal.errors import InvalidOperationError
 from journal.testing import ManualClock
 from tests.support.apps import Service
+
+
+@dataclass(frozen=True)
+class Mail:
+    to: abc.Sequence[str]
+
+
+class Batch(msgspec.Struct, frozen=True):
+    mails: abc.Sequence[Mail]
+
+
+class Meeting(pydantic.BaseModel, frozen=True):
+    guests: abc.Sequence[str]
+
+
+class Upload(TypedDict):
+    file: str | Path
+
+
+class Route(NamedTuple):
+    stops: abc.Sequence[str]
 
 
 def test_handler_without_an_input_runs(app: App) -> None:
@@ -63,6 +88,13 @@ def test_wrong_number_of_inputs_is_refused(app: App) -> None:
         (PurePath, Path("a"), PurePath("a")),
         (str | None, HTTPMethod.GET, "GET"),
         (abc.Sequence[Path], (Path("a"),), [Path("a")]),
+        (str | Path, Path("a"), "a"),
+        (list[UUID | str], [UUID(int=1)], [str(UUID(int=1))]),
+        (Mail, Mail(("ann", "bob")), Mail(["ann", "bob"])),
+        (Batch | None, Batch((Mail(("ann",)),)), Batch([Mail(["ann"])])),
+        (Meeting, Meeting(guests=("ann",)), Meeting(guests=["ann"])),
+        (Upload, {"file": Path("a")}, {"file": "a"}),
+        (Route, Route(("Rome",)), Route(["Rome"])),
         (abc.Set[int], frozenset({1}), {1}),
         (dict[str, tuple[str, int]], OrderedDict(a=("b", HTTPStatus.OK)), {"a": ("b", 200)}),
     ],
