@@ -1,6 +1,7 @@
-"""Processes that run another version of the library, and the journals that version 0.4 writes, as a pytest plugin."""
+"""Processes that run another version of the library, and the journals that releases write, as a pytest plugin."""
 
 import contextlib
+import functools
 import io
 import json
 import os
@@ -9,22 +10,24 @@ import sys
 import zipfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_RELEASE = "0c14cebe5182290bcd17e3885f51d76e46e96c34"
-"""The commit of version 0.4."""
+COMMITS = {"0.4": "0c14cebe5182290bcd17e3885f51d76e46e96c34", "0.5": "3a1c79ace20f07eef6f5961ad5b26c8574a8a3d5"}
+"""The commit of each release whose journals can be migrated."""
 
 _MAIN = """
 import json, sys, journal
 for line in sys.stdin:
+    _result = "null"
     try:
         exec(json.loads(line))
     except Exception as error:
         print(json.dumps(f"{type(error).__name__}: {error}"), flush=True)
     else:
-        print("null", flush=True)
+        print("null", _result, sep="\\n", flush=True)
 """
 
 
@@ -49,13 +52,19 @@ class OtherVersion:
         self.start(code)
         self.finish()
 
+    def evaluate(self, expression: str) -> Any:
+        """Return the value of an expression, which must be JSON serializable."""
+        self.start(f"_result = json.dumps(({expression}))")
+        return self.finish()
+
     def start(self, code: str) -> None:
         print(json.dumps(code), file=self.process.stdin, flush=True)
 
-    def finish(self) -> None:
+    def finish(self) -> Any:
         assert self.process.stdout
         if error := json.loads(self.process.stdout.readline()):
             raise OtherVersionError(error)
+        return json.loads(self.process.stdout.readline())
 
     def close(self) -> None:
         self.process.kill()
@@ -63,22 +72,36 @@ class OtherVersion:
 
 
 @pytest.fixture(scope="session")
-def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a directory with the packages of version 0.4. Mark the test with `needs("git history")`."""
-    command = ["git", "archive", "--format=zip", PREVIOUS_RELEASE, "journal", "recovery"]
-    try:
-        archive = subprocess.check_output(command, cwd=ROOT)
-    except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip("the commit of version 0.4 is not available")
-    directory = tmp_path_factory.mktemp("release")
-    zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
-    return directory
+def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
+    """Return a function that returns a directory with the packages of a release, such as "0.5".
+
+    Mark the test with `needs("git history")`.
+    """
+
+    @functools.cache
+    def extract(release: str) -> Path:
+        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery"]
+        try:
+            archive = subprocess.check_output(command, cwd=ROOT)
+        except (FileNotFoundError, subprocess.CalledProcessError):
+            pytest.skip(f"the commit of version {release} is not available")
+        directory = tmp_path_factory.mktemp("release")
+        zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
+        return directory
+
+    return extract
 
 
 @pytest.fixture
-def old_version(old_source: Path) -> Iterator[OtherVersion]:
-    with contextlib.closing(OtherVersion(old_source)) as process:
-        yield process
+def start_release(release_source: Callable[[str], Path]) -> Iterator[Callable[[str], OtherVersion]]:
+    """Return a function that starts a process of a release, such as "0.5". The process ends with the test."""
+    with contextlib.ExitStack() as stack:
+        yield lambda release: stack.enter_context(contextlib.closing(OtherVersion(release_source(release))))
+
+
+@pytest.fixture
+def old_version(start_release: Callable[[str], OtherVersion]) -> OtherVersion:
+    return start_release("0.4")
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
