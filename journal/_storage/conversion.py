@@ -1,4 +1,4 @@
-"""The changes that turn the contents of a journal of format 5, which version 0.4 wrote, into those of format 6.
+"""The changes that turn the contents of a journal of format 5 (version 0.4) or 6 (version 0.5) into those of format 7.
 
 Both stores apply the result of `convert` in the transaction that changes the format's number, while no other process can
 write. The records of the log stay as they are, so the current structs must decode them.
@@ -29,20 +29,27 @@ from journal._store import (
     scan_all,
 )
 
-_EMPTIED_TABLES: Final = (
-    WORKERS,  # No worker of the old version can claim a job again.
+_TABLES_ONLY_IN_FORMAT_5: Final = (
     b"\x3a",  # the counts in which each owner holds slots
     EXPIRY + b"n",  # the nested calls of each effect or step
     EXPIRY + b"o",  # the callers of each nested call
 )
 
 
-def convert(reader: Reader) -> Write:
-    """Return the rows to put or delete, the records to append, and the records to index. The write has no guards.
+def convert(reader: Reader, found: int) -> Write:
+    """Return the rows to put or delete, and the records to index, for a journal of format `found`.
 
-    Add each step of the migration here. A step must not read the whole log, because the service is stopped meanwhile.
+    Add each step of the migration here, where it applies to both formats. A step does not see the changes of another.
+    It must not read the whole log, because the service is stopped meanwhile. The write has no guards.
     """
-    deletions = [(key, None) for table in _EMPTIED_TABLES for key in _keys(reader, table)]
+    write = _convert_format_5(reader) if found == 5 else Write()
+    workers = [(key, None) for key in _keys(reader, WORKERS)]  # No worker of an old version can claim a job again.
+    return replace(write, rows=[*write.rows, *workers])
+
+
+def _convert_format_5(reader: Reader) -> Write:
+    """Return the changes that format 6 already has. They must not be applied twice."""
+    deletions = [(key, None) for table in _TABLES_ONLY_IN_FORMAT_5 for key in _keys(reader, table)]
     compactions = [
         (row.position, row.record) for row in scan_all(reader, EPOCHS) if type(row.record) is CompactionRecord
     ]

@@ -25,8 +25,8 @@ def migrate(
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.
 
-    It upgrades only a journal of version 0.4, whose unfinished jobs then continue. First stop every process that uses
-    the journal. Version 0.4 cannot open it afterwards. If the command fails or is interrupted, run it again.
+    It upgrades a journal of version 0.4 or 0.5, whose unfinished jobs then continue. First stop every process that uses
+    the journal. Those versions cannot open it afterwards. If the command fails or is interrupted, run it again.
     """
     with common.handle_errors():
         if sql:
@@ -37,9 +37,10 @@ def migrate(
         result = "already has"
     elif before:
         result = f"was migrated from format {before} to"
-        _warn_of_reused_positions(path)
     else:
         result = "was created with"
+    if before == 5:
+        _warn_of_reused_positions(path)
     common.print_report(f"{path} {result} format {FORMAT_VERSION}", as_json, before=before, after=FORMAT_VERSION)
 
 

@@ -1,4 +1,4 @@
-"""`journal store migrate`, on journals that version 0.4 wrote."""
+"""`journal store migrate`, on journals that versions 0.4 and 0.5 wrote."""
 
 import shutil
 from collections.abc import Callable
@@ -37,7 +37,7 @@ def stored(location: str) -> Any:
 
 @pytest.mark.slow
 @pytest.mark.needs("git history")
-def test_migration_neither_reads_nor_rewrites_the_log(old: str, old_version: OtherVersion) -> None:
+def test_migration_neither_reads_nor_rewrites_the_log(old: str, old_version: OtherVersion, old_format: int) -> None:
     """So a corrupt record does not stop it, and is still found afterwards."""
     old_version.run("with journal.open(location) as j: j.append_all('orders', [('2', 'pen'), ('3', 'ink')])")
     if is_postgres_url(old):
@@ -45,15 +45,16 @@ def test_migration_neither_reads_nor_rewrites_the_log(old: str, old_version: Oth
     else:
         write_rows(Path(old), {log_key(2): b"garbage"})
 
-    assert run("store", "migrate", old).stdout.endswith(" was migrated from format 5 to format 6\n")
+    assert run("store", "migrate", old).stdout.endswith(f" was migrated from format {old_format} to format 7\n")
 
-    assert run_json("store", "migrate", old) == [{"before": 6, "after": 6}]
+    assert run_json("store", "migrate", old) == [{"before": 7, "after": 7}]
     assert [finding.position for finding in journal.verify(old)] == [2]
 
 
 @pytest.mark.slow
 @pytest.mark.needs("git history")
 @pytest.mark.parametrize("found,version", [(3, "0.3"), (4, "0.4")])
+@pytest.mark.parametrize("old_release", ["0.4"])
 def test_older_format_is_refused_unchanged(old: str, found: int, version: str) -> None:
     if not is_postgres_url(old):
         write_rows(Path(old), {HEADER_KEY: with_checksum(HEADER_KEY, encode((found, "0" * 32, 0)))})
@@ -72,7 +73,7 @@ def test_older_format_is_refused_unchanged(old: str, found: int, version: str) -
 
 @pytest.mark.slow
 @pytest.mark.needs("git history")
-def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: Path) -> None:
+def test_old_format_is_refused_with_the_name_of_the_command(old: str, old_format: int, tmp_path: Path) -> None:
     before = stored(old)
     calls: list[Callable[[], object]] = [
         lambda: journal.open(old),
@@ -84,7 +85,7 @@ def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: 
         calls.append(lambda: journal.restore(old, tmp_path / "target"))
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match=r"found format 5; .* run `journal store migrate`"):
+        with pytest.raises(UnsupportedFormatError, match=rf"found format {old_format}; .* run `journal store migrate`"):
             call()
 
     assert stored(old) == before
@@ -92,10 +93,10 @@ def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: 
 
 
 @pytest.mark.parametrize("method", ["migrate", "restore"])
-def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, method: str) -> None:
+def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, old_format: int, method: str) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     source.mkdir()
-    original = Path(shutil.copy(DATA / "format-5" / "data.mdb", source)).read_bytes()
+    original = Path(shutil.copy(DATA / f"format-{old_format}" / "data.mdb", source)).read_bytes()
     if method == "migrate":
         migrate(source.rename(target))
     else:
@@ -120,6 +121,7 @@ def test_directory_without_a_journal_is_not_created(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.needs("git history")
 @pytest.mark.parametrize("kept_by", [None, "cursor", "state", "validate", "name"])
+@pytest.mark.parametrize("old_release", ["0.4"])
 def test_stream_of_an_old_handler_becomes_private_unless_it_may_hold_events(
     old: str, old_version: OtherVersion, kept_by: str | None
 ) -> None:
@@ -142,3 +144,24 @@ def test_stream_of_an_old_handler_becomes_private_unless_it_may_hold_events(
         assert [each.operation for each in j.read(after=floor)] == ([2] if kept_by else [])
         assert j.floor("double") == floor
         assert list(j.verify()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git history")
+@pytest.mark.parametrize("old_release", ["0.4"])
+def test_migration_does_not_repeat_that_of_version_0_5(
+    old: str, old_version: OtherVersion, start_release: Callable[[str], OtherVersion]
+) -> None:
+    """Only a cursor that version 0.4 saved keeps a handler's stream public."""
+    old_version.run("app = journal.App(location); app.handler(name='double')(lambda n: 2 * n).submit(1, id='1')")
+    old_version.run("app.recover(); app.close()")
+    next_version = start_release("0.5")
+    next_version.run(f"from journal._runtime.locations import migrate; migrate({old!r})")
+    next_version.run(f"with journal.open({old!r}) as j: j.save_cursor('view', j.head())")
+
+    assert migrate(old) == 6
+
+    app = journal.App(old)
+    app.handler(name="double")(lambda number: 2 * number)
+    with app.journal as j:
+        assert [each.stream for each in j.read()] == ["orders"]

@@ -17,6 +17,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 COMMITS = {"0.4": "0c14cebe5182290bcd17e3885f51d76e46e96c34", "0.5": "3a1c79ace20f07eef6f5961ad5b26c8574a8a3d5"}
 """The commit of each release whose journals can be migrated."""
+FORMATS = {"0.4": 5, "0.5": 6}
 
 _MAIN = """
 import json, sys, journal
@@ -99,9 +100,20 @@ def start_release(release_source: Callable[[str], Path]) -> Iterator[Callable[[s
         yield lambda release: stack.enter_context(contextlib.closing(OtherVersion(release_source(release))))
 
 
+@pytest.fixture(params=list(COMMITS))
+def old_release(request: pytest.FixtureRequest) -> str:
+    """Return each release. To test only one, parametrize the test with this name."""
+    return str(request.param)
+
+
 @pytest.fixture
-def old_version(start_release: Callable[[str], OtherVersion]) -> OtherVersion:
-    return start_release("0.4")
+def old_format(old_release: str) -> int:
+    return FORMATS[old_release]
+
+
+@pytest.fixture
+def old_version(start_release: Callable[[str], OtherVersion], old_release: str) -> OtherVersion:
+    return start_release(old_release)
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])

@@ -1,5 +1,6 @@
-"""Migrations that are killed, or that meet a process of version 0.4."""
+"""Migrations that are killed, or that meet a process of version 0.4 or 0.5."""
 
+import contextlib
 import itertools
 import os
 import signal
@@ -17,9 +18,15 @@ from journal._storage import conversion
 from journal._storage.lmdb.environment import Environment
 from journal._storage.lmdb.reader import Snapshot
 from journal.errors import JournalBusyError, UnsupportedFormatError
-from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
+from tests.support.migration import ROOT, OtherVersion, OtherVersionError, write_old_journal
 
 pytestmark = pytest.mark.needs("git history")
+
+SHOP = """
+app, charges = journal.App(location), []
+charge = app.effect(name="charge")(lambda order: charges.append(order) or "paid")
+job = app.handler(name="ship")(lambda order: [charge(order), app.wait_for("approval")]).submit(1, id="1")
+"""
 
 
 def migrate_until_killed(location: str, steps: int) -> None:
@@ -51,9 +58,11 @@ def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
 ) -> None:
     """The conversion also appends a record here, which must appear together with the new format."""
     location = write_old_journal(old_version, new_journal_location())
+    old_version.run(SHOP + "app.recover(); log = [*app.journal.log()]; app.close()")
+    kinds = old_version.evaluate("[entry.kind for entry in log]")
     convert = conversion.convert
-    pause = PauseRecord("effect", "charge", at=1)
-    monkeypatch.setattr(conversion, "convert", lambda reader: replace(convert(reader), records=[pause]))
+    pause = PauseRecord("effect", "refund", at=1)
+    monkeypatch.setattr(conversion, "convert", lambda *arguments: replace(convert(*arguments), records=[pause]))
 
     for steps in itertools.count():
         if not (pid := os.fork()):
@@ -66,19 +75,23 @@ def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
             journal.open(location, readonly=True).close()
             break
         except UnsupportedFormatError:
-            old_version.run("with journal.open(location) as j: assert (len([*j.log()]), [*j.verify()]) == (1, [])")
+            old_version.run("with journal.open(location) as j: assert ([*j.log()], [*j.verify()]) == (log, [])")
 
     assert steps > 5
-    assert migrate(location) == 6
+    assert migrate(location) == 7
     with journal.open(location) as j:
-        assert [entry.kind for entry in j.log()] == ["operation", "durability/pause"]
+        assert [entry.kind for entry in j.log()] == [*kinds, "durability/pause"]
+        assert [event.operation for event in j.read("orders")] == ["book"]
         assert list(j.verify()) == []
+    with contextlib.closing(OtherVersion(ROOT)) as current:
+        current.run(f"location = {location!r}" + SHOP + "job.deliver('approval', 'yes'); app.recover()")
+        assert current.evaluate("job.result(0), charges") == [["paid", "yes"], []]
     with pytest.raises(OtherVersionError, match=r"^UnsupportedFormatError"):
         old_version.run("journal.open(location)")
 
 
 def test_journal_is_migrated_only_once_its_worker_has_died(
-    old_version: OtherVersion, new_journal_location: Callable[[], str]
+    old_version: OtherVersion, new_journal_location: Callable[[], str], old_format: int
 ) -> None:
     location = write_old_journal(old_version, new_journal_location())
     old_version.run("app = journal.App(location); ship = app.handler(name='ship')(lambda order: order)")
@@ -90,4 +103,16 @@ def test_journal_is_migrated_only_once_its_worker_has_died(
     old_version.process.kill()
     old_version.process.wait()
 
-    assert migrate(location) == 5
+    assert migrate(location) == old_format
+
+
+def test_app_that_was_declared_before_the_migration_cannot_submit(
+    old_version: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = write_old_journal(old_version, new_journal_location())
+    old_version.run("app = journal.App(location); ship = app.handler(name='ship')(lambda order: order)")
+
+    migrate(location)
+
+    with pytest.raises(OtherVersionError, match=r"^UnsupportedFormatError"):
+        old_version.run("ship.submit(1, id='1')")

@@ -1,4 +1,4 @@
-"""Upgrading the schema of version 0.4: its owners, roles and dependent objects, and concurrent migrations."""
+"""Upgrading the schema of version 0.4 or 0.5: its owners, roles and dependent objects, and concurrent migrations."""
 
 from collections.abc import Callable
 from typing import Any
@@ -10,6 +10,7 @@ from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
 from journal._storage import conversion
 from journal.errors import JournalBusyError
+from tests.support import postgres
 from tests.support.cli import run
 from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
 from tests.support.postgres import Cluster, connect, sql
@@ -29,13 +30,18 @@ def old(old_version: OtherVersion, postgres_url: str) -> str:
     return write_old_journal(old_version, postgres_url)
 
 
+def manage(url: str, action: str, argument: str) -> None:
+    [(version,)] = sql(url, "SELECT schema_version FROM header")
+    sql(url, f"CALL manage_v{version}('{action}', '{argument}', NULL)")
+
+
 def open_old_handle(url: str) -> None:
     sql(url, "UPDATE header SET silent_after = '1 hour'; UPDATE heartbeats SET ended_at = now()")
     owner = '{"owner": 7, "host": "far", "pid": 1, "process_start": 0, "process_scope": ""}'
-    sql(url, f"CALL manage_v3('open', '{owner}', NULL)")
+    manage(url, "open", owner)
 
 
-def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_owner_that_is_alive_prevents_the_migration(old: str, old_format: int, monkeypatch: pytest.MonkeyPatch) -> None:
     module = import_postgres("migration")
     stopped_owners = module._stopped_owners
 
@@ -50,35 +56,37 @@ def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytes
     with pytest.raises(JournalBusyError, match="process 1 on far"):
         migrate(old)
 
-    sql(old, "CALL manage_v3('close', '7', NULL)")
-    assert migrate(old) == 5
+    manage(old, "close", "7")
+    assert migrate(old) == old_format
 
 
-def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[], str]) -> None:
+def definitions(url: str, server: str) -> list[str]:
+    """Return the lines of SQL that define a journal's schema, with its indexes, comments and privileges."""
+    [(schema,)] = sql(url, "SELECT current_schema()")
+    dump = postgres.run("pg_dump", "--schema-only", "--schema", schema, server)
+    return [line for line in dump.replace(schema, "journal").splitlines() if not line.startswith("\\")]
+
+
+def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[], str], postgres_server: str) -> None:
     """In particular, it lacks the routines with which a silent process of the old release could write."""
-    query = """
-        SELECT replace(definition, current_schema(), '') FROM (
-            SELECT pg_get_functiondef(oid) || coalesce(proacl::text, '') FROM pg_proc
-            WHERE pronamespace = current_schema()::regnamespace
-            UNION ALL SELECT concat_ws(' ', relname, attname, atttypid::regtype, pg_get_viewdef(attrelid))
-            FROM pg_class JOIN pg_attribute ON attrelid = pg_class.oid WHERE relnamespace = current_schema()::regnamespace
-                AND NOT attisdropped
-        ) AS objects (definition) ORDER BY 1
-    """
     new = new_postgres_url()
     sql(new, run("store", "migrate", new, "--sql").stdout)
+    for url in (old, new):  # Every server has these roles.
+        sql(url, "CALL grant_access('pg_monitor', 'writer'); CALL grant_access('pg_read_all_stats', 'reader')")
 
     migrate(old)
 
-    assert sql(old, query) == sql(new, query)
-    assert sql(old, "SELECT to_regproc('commit_v3'), oldest_client FROM header") == [(None, 4)]
+    assert definitions(old, postgres_server) == definitions(new, postgres_server)
+    versions = "SELECT schema_version, oldest_client, format_version FROM header"
+    assert sql(old, versions) == sql(new, versions) == [(5, 5, 7)]
+    assert sql(old, "SELECT to_regproc('commit_v3'), to_regproc('commit_v4')") == [(None, None)]
 
 
-def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
+def test_script_for_a_new_schema_does_not_change_an_old_one(old: str, old_format: int) -> None:
     with pytest.raises(Exception, match="already exists"):
         sql(old, run("store", "migrate", old, "--sql").stdout)
 
-    assert migrate(old) == 5
+    assert migrate(old) == old_format
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=list(WRITES))
@@ -93,10 +101,10 @@ def test_silent_process_cannot_write_during_or_after_the_migration(
     waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND relation IN ('header'::regclass, 'writer_lock'::regclass)"
     convert = conversion.convert
 
-    def convert_while_a_write_waits(reader: Any) -> Any:
+    def convert_while_a_write_waits(*arguments: Any) -> Any:
         old_version.start(write)
         wait_until(lambda: sql(old, waiting))
-        return convert(reader)
+        return convert(*arguments)
 
     monkeypatch.setattr(conversion, "convert", convert_while_a_write_waits)
     migrate(old)
@@ -106,6 +114,27 @@ def test_silent_process_cannot_write_during_or_after_the_migration(
     with pytest.raises(OtherVersionError, match="does not exist"):
         old_version.run(write)
     assert (sql(old, "TABLE log"), sql(old, "TABLE map")) == before
+
+
+@pytest.mark.parametrize("actor", ["", "ann"])
+def test_enqueuer_keeps_its_entries_but_cannot_add_one_from_an_older_snapshot(
+    old: str, old_version: OtherVersion, postgres_server: str, actor: str
+) -> None:
+    old_version.run(f"import psycopg; connection = psycopg.connect({postgres_server!r})")
+    old_version.run("j = journal.open(location, readonly=True)")
+    old_version.run(f"j.enqueue(connection, 'orders', 'pen', op_id='2', actor={actor!r})")
+    with pytest.raises(JournalBusyError, match="an open transaction"):
+        migrate(old)
+    old_version.run("connection.commit()")
+    old_version.run("connection.execute('SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1')")
+
+    migrate(old)
+
+    with pytest.raises(OtherVersionError, match="does not exist"):
+        old_version.run(f"j.enqueue(connection, 'orders', 'ink', op_id='3', actor={actor!r})")
+    with journal.open(old) as j:
+        j.drain()
+        assert [event.operation for event in j.read()] == ["book", "pen"]
 
 
 def test_silent_worker_is_forgotten_but_its_effect_may_still_be_running(old: str, old_version: OtherVersion) -> None:
@@ -176,7 +205,7 @@ def test_roles_and_views_keep_working(
     with (
         journal.open(reader, readonly=True) as j,
         connect(enqueuer) as connection,
-        pytest.raises(Exception, match="permission denied for function send_v4"),
+        pytest.raises(Exception, match="permission denied for function send_v5"),
     ):
         j.enqueue(connection, "s", 3, op_id="3", actor="ann")
     with journal.open(writer) as j:

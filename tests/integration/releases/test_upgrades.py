@@ -125,6 +125,14 @@ def test_restore_of_version_0_4_gets_a_gap_or_a_warning(
     assert gaps == ([backup_head] if has_gap else [])
 
 
+@pytest.mark.lmdb
+def test_restore_of_version_0_5_gets_no_warning(tmp_path: Path) -> None:
+    location = str(tmp_path / "data")
+    Fixture("v0.5", "confirmed", "lmdb").load(location, tmp_path)
+
+    assert cli.run("store", "migrate", location).output == f"{location} was migrated from format 6 to format 7\n"
+
+
 def test_fixtures_are_unchanged() -> None:
     """If this fails, restore the files. A change to a program belongs in edits.py."""
     assert {directory.name: checksum(directory.name) for directory in RELEASES.glob("v*")} == CHECKSUMS
