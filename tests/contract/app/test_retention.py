@@ -278,7 +278,7 @@ def test_erased_compacted_pruned_and_reset_jobs_expire(shop: Shop) -> None:
     j.reset("orders")
 
     shop.recover(DAY)
-    assert shop.kinds() == {"compaction": 1, "reset": 1, "tombstones": 1}
+    assert shop.kinds() == {"compaction": 2, "reset": 1, "tombstones": 1}
     with pytest.raises(EffectPrunedError):
         shop.mail(0)
     shop.recover(MONTH)

@@ -1,0 +1,130 @@
+"""After an erasure, no call returns the data, and no retry stores it again."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal import AlreadyCommitted, App, IdentityConflictError, Journal, StateErasedError
+from journal.admin import Admin
+from tests.support.mailer import BY
+from tests.support.postgres import connect
+
+ADDRESS = "ann@example.com"
+LAST = journal.Reducer(initial=str, apply=lambda _, event: event, type=str)
+
+
+@pytest.fixture
+def j(path: Path) -> Iterator[Journal]:
+    """Provide a journal with a reducer, and with an event that was appended without it and so has no snapshot."""
+    with journal.open(path) as importer:
+        importer.append("ann", ADDRESS, op_id="signup")
+    with journal.open(path, state=LAST) as j:
+        yield j
+        assert list(j.verify(deep=True)) == []
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_state_without_a_snapshot_is_erased(j: Journal, is_cached: bool) -> None:
+    if is_cached:
+        j.load("ann")
+    Admin(j).erase_stream("ann", **BY)
+
+    with pytest.raises(StateErasedError):
+        j.load("ann")
+    with pytest.raises(StateErasedError):
+        j.append("ann", "new", op_id="new", expected=1)
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "erase reset",
+        "erase reset reset",
+        "reset erase",
+        "compact erase reset",
+        "erase compact reset",
+        "erase reset compact",
+    ],
+)
+def test_erased_id_is_refused_after_a_reset(j: Journal, history: str) -> None:
+    actions: dict[str, Callable[[], object]] = {
+        "erase": lambda: Admin(j).erase_stream("ann", **BY),
+        "reset": lambda: j.reset("ann"),
+        "compact": lambda: j.compact("ann", j.head()),
+    }
+    for name in history.split():
+        actions[name]()
+    head = j.head()
+
+    with pytest.raises(IdentityConflictError, match="erased") as caught:
+        j.append("ann", ADDRESS, op_id="signup")
+    with pytest.raises(IdentityConflictError):
+        j.append_all("ann", [("new", "hello"), ("signup", "another address")])
+    with pytest.raises(IdentityConflictError):
+        j.append_across([("addresses", "signup", ADDRESS), ("ann", "signup", ADDRESS)])
+
+    assert (caught.value.is_erased, caught.value.position) == (True, 1)
+    assert (j.head(), j.load("ann").state) == (head, "")
+
+
+def test_reset_frees_an_id_that_was_first_used_after_the_erasure(j: Journal) -> None:
+    Admin(j).erase_stream("ann", **BY)
+    for _ in range(2):
+        j.reset("ann")
+        assert not j.append("ann", "hello", op_id="new").repeated
+        j.compact("ann", j.head())
+
+
+def test_retry_before_the_next_reset_is_a_repeat(j: Journal) -> None:
+    j.reset("ann")
+    j.append("ann", ADDRESS, op_id="signup")
+    Admin(j).erase_stream("ann", **BY)
+    for _ in range(2):
+        assert isinstance(j.append("ann", ADDRESS, op_id="signup"), AlreadyCommitted)
+
+
+@pytest.mark.parametrize("stream", [None, "signups"])
+def test_erased_job_is_refused_after_a_reset(path: Path, stream: str | None) -> None:
+    with contextlib.closing(App(path)) as app:
+
+        @app.handler(stream)
+        def welcome(address: str) -> None: ...
+
+        welcome.submit_all([("ann", ADDRESS), ("bob", "kept")])
+        app.recover()
+        Admin(app.journal).erase("welcome", "ann", **BY)
+        app.close()
+        if stream:
+            with journal.open(path, state=LAST) as j, pytest.raises(StateErasedError):
+                j.load(stream)
+        app.journal.reset(welcome.stream)
+
+        with pytest.raises(IdentityConflictError):
+            welcome.submit(ADDRESS, id="ann")
+        assert welcome.submit("other", id="bob").info().status == "pending"
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> None:
+    with journal.open(postgres_url) as operator, journal.open(postgres_url, state=LAST) as j:
+        operator.append("ann", ADDRESS, op_id="signup")
+        j.load("ann")
+        Admin(operator).erase_stream("ann", **BY)
+        with pytest.raises(StateErasedError):
+            j.load("ann")
+        operator.reset("ann")
+        with connect(postgres_url) as connection:
+            j.enqueue(connection, "ann", ADDRESS, op_id="signup")
+            j.enqueue(connection, "ann", "hello", op_id="new")
+
+        for _ in range(2):
+            j.drain()
+            (entry,) = j.outbox()
+            assert "erased" in str(entry.reason)
+            assert ADDRESS not in repr(entry)
+            j.retry_refused(entry.id)
+        assert [event.operation for event in j.read()] == ["hello"]
