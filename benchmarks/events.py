@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 import journal
-from benchmarks import event_history, event_workloads as workloads, measure, servers
+from benchmarks import event_history, event_types, event_workloads as workloads, measure, servers
 from benchmarks.event_stores import Store, open_store
 from benchmarks.event_workloads import Round, check, take
 from tests.support.postgres import programs, sql, with_schema
@@ -73,6 +73,8 @@ class Comparison:
             self._follow()
         if is_nearest and self.options.selects("history"):
             self._history()
+        if is_nearest and self.options.selects("types"):
+            self._types()
         if is_nearest and self.options.selects("open"):
             self._open()
 
@@ -121,12 +123,28 @@ class Comparison:
                     prepare(opened, count)
                     cases[count] = partial(event_history.request_ms, opened)
                 times = measure.in_rounds(cases, self.options.rounds)
-            ratio = measure.ratios(times[many], times[few])
-            medians = [f"{median(series):.2f}" for series in times.values()]
-            rows.append([label, *medians, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 1.4)])
+            rows.append([label, *_growth(times[few], times[many], 1.4)])
         measure.print_table(
             "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
             ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],
+            rows,
+        )
+
+    def _types(self) -> None:
+        self._progress("Types")
+        few, many = 2, 60
+        rows = []
+        for label, declare in event_types.KINDS.items():
+            with ExitStack() as stack:
+                cases = {
+                    count: stack.enter_context(event_types.reading(self._new_location(stack), declare, count))
+                    for count in (few, many)
+                }
+                times = measure.in_rounds(cases, self.options.rounds)
+            rows.append([label, *_growth(times[few], times[many], 1.5)])
+        measure.print_table(
+            "Microseconds of CPU time to read an event, by the number of declared types. Lower is better.",
+            ["Types", f"With {few}", f"With {many}", *measure.RATIO_COLUMNS],
             rows,
         )
 
@@ -173,6 +191,13 @@ class Comparison:
 
     def _progress(self, step: str) -> None:
         measure.progress(f"{self.title}: {step}")
+
+
+def _growth(before: Sequence[float], after: Sequence[float], target: float) -> list[str]:
+    """Return four cells: both median times, their ratio, and whether it stays within the target."""
+    ratio = measure.ratios(after, before)
+    medians = [f"{median(series):.2f}" for series in (before, after)]
+    return [*medians, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), target)]
 
 
 @contextmanager

@@ -65,18 +65,26 @@ def worker(
         wait_for_signal()
 
 
-def check(target: AppName, as_json: AsJson = False) -> None:
-    """Replay the unfinished jobs against new code, before you deploy it.
+def check(
+    target: AppName,
+    *,
+    no_events: Annotated[bool, typer.Option("--no-events", help="Do not read the stored events.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Try new code on the unfinished jobs and stored events, before you deploy it.
 
-    No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, or if
-    the journal has a handler that the code lacks.
+    No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, if the
+    journal has a handler that the code lacks, or if an event would be unreadable or change its meaning.
 
     The command opens the location given to `App(...)`. A relative path depends on the current directory, so use an
     absolute one.
     """
     app = import_app(target)
     with handle_errors(TypeError), progress("replaying jobs", hidden=as_json) as on_progress:
-        findings = list(app.check(progress=on_progress))
+        findings = list(app.check(events=False, progress=on_progress))
+    if not no_events:
+        with handle_errors(TypeError), progress("reading events", hidden=as_json) as on_progress:
+            findings += app._check_events(on_progress)  # noqa: SLF001 - `check` reports only the progress of jobs
     if as_json:
         for finding in findings:
             print_json(finding)

@@ -711,10 +711,9 @@ def test_reducer_version_zero_is_valid() -> None:
     assert summing(version=0).version == 0
 
 
-def test_deep_verify_needs_a_reducer(open_journal: Open) -> None:
+def test_deep_verify_needs_no_reducer(open_journal: Open) -> None:
     j: Any = open_journal()
 
-    with pytest.raises(TypeError, match="state"):
-        j.verify(deep=True)
+    assert list(j.verify(deep=True)) == []
     with pytest.raises(TypeError, match="deep"):
         j.verify(deep=1)

@@ -1,0 +1,147 @@
+"""`verify(deep=True)` and `App.check` find the stored events whose meaning has changed."""
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass, field, make_dataclass
+from pathlib import Path
+from typing import Annotated, Any, TypedDict
+from uuid import UUID, uuid4
+
+import msgspec
+import pydantic
+import pytest
+
+from journal import App, Journal
+from journal.values import Finding
+
+Open = Callable[..., Journal]
+
+
+@dataclass
+class Paid:
+    cents: int
+
+
+class PaidDict(TypedDict):
+    cents: int
+
+
+def verify(open_journal: Open, events: list[Any], operation: Any, **options: Any) -> list[Finding]:
+    with open_journal() as j:
+        j.append_all("ann", [(f"e{number}", event) for number, event in enumerate(events, 1)])
+    with open_journal(operation=operation, readonly=True, **options) as j:
+        return list(j.verify(deep=True))
+
+
+def test_event_that_a_validator_no_longer_accepts_is_reported(open_journal: Open) -> None:
+    class Reserved(pydantic.BaseModel):
+        until: pydantic.FutureDatetime
+
+    events = [{"until": f"{year}-01-01T00:00:00Z"} for year in (9000, 2001, 2002)]
+    (finding,) = verify(open_journal, events, Reserved)
+
+    assert (finding.table, finding.kind, finding.position) == ("events", "unreadable", 2)
+    assert finding.problem.startswith("2 events without a stored name, such as 'e2' of stream 'ann'")
+    assert "$.until" in finding.problem
+    assert "2001" not in finding.problem
+
+
+@pytest.mark.parametrize(
+    "stored, operation, where",
+    [
+        ({"discountCents": 500}, pydantic.create_model("Sold", discount=(int, 0)), "$.discountCents"),
+        (
+            {"off": 5},
+            pydantic.create_model("Sold", discount=(int, pydantic.Field(0, serialization_alias="off"))),
+            "$.off",
+        ),
+        ({"net_cents": 5}, msgspec.defstruct("Sold", [("net_cents", int, 0)], rename="camel"), "$.net_cents"),
+        ({"lines": [{"cents": 1, "tax": 2}] * 2}, make_dataclass("Sold", [("lines", list[Paid])]), "$.lines[...].tax"),
+        ({"cents": 1, "tax": 2}, PaidDict, "$.tax"),
+        ([1, 2], msgspec.defstruct("Sold", ["cents"], array_like=True), "$[...]"),
+    ],
+)
+def test_dropped_field_is_reported(open_journal: Open, stored: Any, operation: Any, where: str) -> None:
+    (finding,) = verify(open_journal, [stored], operation)
+
+    assert finding.kind == "dropped"
+    assert finding.problem.startswith("1 event ")
+    assert f"field {where};" in finding.problem
+
+
+def test_fields_that_are_still_read_are_not_reported(open_journal: Open) -> None:
+    class Sold(pydantic.BaseModel):
+        cents: Annotated[int, pydantic.Field(validation_alias=pydantic.AliasChoices("cents", "amount"))]
+        by_year: dict[int, Paid]
+        note: str = ""
+
+    assert not verify(open_journal, [{"$type": "Sold", "amount": 5, "by_year": {"2020": {"cents": 1}}}], Sold | Paid)
+
+
+@pytest.mark.parametrize("drop", [lambda old: Paid(old["cents"]), lambda old: {k: old[k] for k in old if k != "tax"}])
+def test_field_that_an_upcast_drops_is_not_reported(open_journal: Open, drop: Any) -> None:
+    assert not verify(open_journal, [{"$type": "Paid", "cents": 1, "tax": 2}], Paid, upcast={"Paid": drop})
+
+
+def test_generated_default_is_reported(open_journal: Open) -> None:
+    @dataclass
+    class Identified(Paid):
+        id: UUID = field(default_factory=uuid4)
+
+    (finding,) = verify(open_journal, [{"cents": 1, "id": str(uuid4())}, {"cents": 2}], Identified)
+
+    assert (finding.kind, finding.position) == ("unstable", 2)
+    assert "$.id" in finding.problem
+
+
+def test_unnamed_event_that_several_types_accept_is_reported(open_journal: Open) -> None:
+    @dataclass
+    class Refunded(Paid):
+        reason: str = ""
+
+    (finding,) = verify(open_journal, [{"$type": "Paid", "cents": 1}, {"cents": 2}], Paid | Refunded)
+
+    assert (finding.kind, finding.position) == ("ambiguous", 2)
+    assert "Refunded" in finding.problem
+
+
+def test_findings_are_grouped_by_type_and_cause(open_journal: Open) -> None:
+    events = [{"type": name, "id": f"x{number}"} for number in range(300) for name in ("gone", "old")]
+    paid = msgspec.defstruct("Paid", [], tag="paid")
+    findings = verify(open_journal, events, paid, upcast={"old": lambda old: int(old["id"])})
+
+    assert [each.problem.split(",")[0] for each in findings] == [
+        "300 events of type 'gone'",
+        "300 events of type 'old'",
+    ]
+
+
+def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None:
+    with open_journal() as j:
+        j.compact("compacted", j.append("compacted", "invalid", op_id="1").position)
+        j.append("reset", "invalid", op_id="1")
+        j.reset("reset")
+        kept = j.append("compacted", "invalid", op_id="2")
+
+    assert [finding.position for finding in open_journal(operation=Paid).verify(deep=True)] == [kept.position]
+
+
+def test_check_reads_the_events_but_not_as_jobs(path: Path) -> None:
+    def release(operation: Any) -> tuple[App, Any]:
+        app = App(path, operation=operation)
+
+        @app.handler
+        def welcome(name: str) -> None:
+            pass
+
+        return app, welcome
+
+    old, welcome = release(Paid)
+    with closing(old):
+        welcome.submit("Ann", id="1")
+        old.journal.append("ann", Paid(5), op_id="1")
+        assert list(old.check()) == []
+
+    new, _ = release(make_dataclass("Paid", [("amount", int, 0)]))
+    assert [finding.kind for finding in new.check()] == ["dropped"]
+    assert list(new.check(events=False)) == []

@@ -1,0 +1,172 @@
+"""A stored name identifies one declared type, for decoding and for `upcast`."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, make_dataclass
+from typing import Any, Literal, Union
+
+import msgspec
+import pydantic
+import pytest
+
+from journal import IdentityConflictError, Journal
+from journal.errors import InvalidOperationError
+
+Open = Callable[..., Journal]
+
+
+class Paid(msgspec.Struct, tag="paid"):
+    cents: int
+
+
+class Closed(msgspec.Struct, tag="closed"):
+    pass
+
+
+@dataclass
+class Noted:
+    cents: int = 0
+
+
+def model(name: str, kind: str, **fields: Any) -> Any:
+    discriminator: Any = (Literal[kind], kind)
+    return pydantic.create_model(name, kind=discriminator, cents=int, **fields)
+
+
+def struct(name: str, kind: str) -> Any:
+    return msgspec.defstruct(name, [("cents", int)], tag=kind)
+
+
+def write(open_journal: Open, operation: Any, event: Any) -> None:
+    with open_journal(operation=operation) as j:
+        j.append("ann", event, op_id=str(j.head()))
+
+
+def read(open_journal: Open, operation: Any, **options: Any) -> list[Any]:
+    with open_journal(operation=operation, **options) as j:
+        return [each.operation for each in j.read()]
+
+
+def test_two_structs_with_one_tag_are_refused(open_journal: Open) -> None:
+    class Refunded(Paid):
+        pass
+
+    class Batch(msgspec.Struct):
+        entries: list[Refunded | Paid]
+
+    for operation in (Paid | Closed | Refunded, Batch):
+        with pytest.raises(TypeError, match=r"Paid and Refunded have the same tag.*upcast=\{'Refunded'"):
+            open_journal(operation=operation)
+
+
+@pytest.mark.parametrize("other", [Closed, Noted])
+def test_refund_with_the_tag_of_a_payment_needs_an_upcast(open_journal: Open, other: Any) -> None:
+    class Refunded(Paid, tag="refunded"):
+        pass
+
+    write(open_journal, Paid, Paid(9))
+    write(open_journal, Any, {"$type": "Refunded", "type": "paid", "cents": 500})  # as version 0.5 stored it
+
+    with pytest.raises(InvalidOperationError, match="Refunded"):
+        read(open_journal, Paid | Refunded | other)
+    for convert in (lambda old: Refunded(old["cents"]), lambda old: old | {"type": "refunded"}):
+        assert read(open_journal, Paid | Refunded | other, upcast={"Refunded": convert}) == [Paid(9), Refunded(500)]
+
+
+def test_old_release_does_not_read_a_subclass_with_an_inherited_discriminator(open_journal: Open) -> None:
+    paid, closed = model("Paid", "paid"), model("Closed", "closed")
+    refunded = pydantic.create_model("Refunded", __base__=paid)
+    write(open_journal, paid | closed | refunded, refunded(cents=500))
+
+    assert read(open_journal, paid | closed | refunded) == [refunded(cents=500)]
+    with pytest.raises(InvalidOperationError, match="'Refunded'"):
+        read(open_journal, paid | closed)
+
+
+def test_only_the_named_class_validates_an_event(open_journal: Open) -> None:
+    validated = []
+
+    class Event(pydantic.BaseModel):
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def note(cls, data: Any) -> Any:
+            validated.append(cls.__name__)
+            return data
+
+    types = [model(f"E{number}", f"e{number}", __base__=Event) for number in range(60)]
+    write(open_journal, Union[*types], types[7](cents=1))
+    validated.clear()
+
+    read(open_journal, Union[*types])
+    assert validated == ["E7"]
+
+
+@pytest.mark.parametrize("declare", [model, struct])
+def test_invalid_or_unknown_event_is_not_read_as_a_lenient_class(open_journal: Open, declare: Any) -> None:
+    paid = declare("Paid", "paid")
+    write(open_journal, paid, paid(cents=5))
+    stricter = model("Paid", "paid", to=str) if declare is model else msgspec.defstruct("Paid", ["to"], tag="paid")
+
+    with pytest.raises(InvalidOperationError, match="Paid"):
+        read(open_journal, stricter | Noted)
+    with pytest.raises(InvalidOperationError, match="'paid' is in neither"):
+        read(open_journal, declare("Sent", "sent") | Noted)
+
+
+@pytest.mark.parametrize("declare, field", [(model, "kind"), (struct, "type")])
+def test_upcast_selects_a_name_whatever_else_is_in_the_union(open_journal: Open, declare: Any, field: str) -> None:
+    old, new = declare("Old", "old"), declare("New", "new")
+    for operation in (old, old | new, old | Noted):
+        write(open_journal, operation, old(cents=5))
+
+    for operation in (new, new | Noted):
+        assert read(open_journal, operation, upcast={"old": lambda old: old | {field: "new"}}) == [new(cents=5)] * 3
+
+
+@pytest.mark.parametrize("annotation", [str, Literal["old", "new"]])
+def test_upcast_does_not_select_an_ordinary_field(open_journal: Open, annotation: Any) -> None:
+    listed = make_dataclass("Listed", [("type", annotation)])
+    write(open_journal, listed | Noted, listed("old"))
+
+    assert read(open_journal, listed | Noted, upcast={"old": pytest.fail}) == [listed("old")]
+
+
+def test_upcast_that_keeps_the_name_and_would_change_new_events_is_an_error(open_journal: Open) -> None:
+    write(open_journal, Paid, Paid(5))
+
+    with pytest.raises(InvalidOperationError, match="leave current events unchanged"):
+        read(open_journal, Paid, upcast={"paid": lambda old: old | {"cents": old["cents"] * 100}})
+
+
+def test_tagged_struct_can_be_renamed_in_a_mixed_union(open_journal: Open) -> None:
+    write(open_journal, Paid | Noted, Paid(5))
+    renamed = struct("PaymentReceived", "paid")
+
+    assert read(open_journal, renamed | Noted) == [renamed(5)]
+
+
+class Order:
+    @dataclass
+    class Created:
+        id: int
+
+
+class User:
+    @dataclass
+    class Created:
+        id: int
+
+
+def test_classes_with_one_name_are_stored_under_their_qualified_names(open_journal: Open) -> None:
+    with open_journal(operation=Order.Created | User.Created) as j:
+        j.append_all("ann", [("1", Order.Created(7)), ("2", User.Created(7))])
+        assert [each.operation for each in j.read()] == [Order.Created(7), User.Created(7)]
+        with pytest.raises(IdentityConflictError):
+            j.append("ann", User.Created(7), op_id="1")
+
+    upcast = {"User.Created": lambda _: Noted()}
+    assert read(open_journal, Order.Created | Noted, upcast=upcast) == [Order.Created(7), Noted()]
+
+
+def test_classes_with_one_qualified_name_are_refused(open_journal: Open) -> None:
+    with pytest.raises(TypeError, match=r"Created; rename one.*upcast"):
+        open_journal(operation=make_dataclass("Created", [("order", int)]) | make_dataclass("Created", [("user", int)]))
