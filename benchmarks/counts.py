@@ -272,7 +272,7 @@ def _trips_after_sleep(url: str, *, is_same_worker: bool) -> int:
 def after_sleep(new_url: NewUrl) -> Iterator[Count]:
     """Count from the end of a lone job's sleep until its next effect runs. Each `recover` is a new worker."""
     yield Count(
-        "Round trips after a sleep, in the same worker", _trips_after_sleep(new_url(), is_same_worker=True), 4.5
+        "Round trips after a sleep, in the same worker", _trips_after_sleep(new_url(), is_same_worker=True), 6.5
     )
     yield Count("Round trips after a sleep, in another", _trips_after_sleep(new_url(), is_same_worker=False), 6.5)
 
@@ -330,7 +330,7 @@ def order_backlog(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
             clock.advance(1)
             app.recover()
         orders[-1].result(0)
-    yield Count("Round trips per realistic job in a backlog", len(statements) / jobs, 1.2)
+    yield Count("Round trips per realistic job in a backlog", len(statements) / jobs, 1.8)
 
 
 def full_limit(new_url: NewUrl, jobs: int = 48) -> Iterator[Count]:

@@ -4,6 +4,5 @@ declarations  the options of handlers, effects, steps and limits, and the state 
 states        the events that change a job's status and its place in the queue; only this module writes job records
 reading       finds jobs, including those that have no record yet, and their calls
 publications  the values that a job has published
-cache         the histories of the jobs that a worker has suspended for a short sleep
 topics        the state of the messages and jobs that a job can wait for
 """

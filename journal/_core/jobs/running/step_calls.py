@@ -37,7 +37,6 @@ class StepInJob(CallInJob[StepCall]):
             result = yield from self._reach_result(is_new=known is None and is_first and not self.spec.is_keyed)
         if not (is_replay and is_first):  # With `once_per`, the key alone identifies a replayed call.
             self.call.check_request(result)
-        execution.history.successes[call_id(self.record)] = result
         execution.note_seen(result.position)
         try:
             return self.call.value(result)
