@@ -527,7 +527,6 @@ def test_cleanup_can_use_a_listed_step_and_the_jobs_of_a_listed_handler(shop: Sh
 @pytest.mark.parametrize(
     "options,message",
     [
-        ({"on_cancel": "raise"}, "replaced by cleanup="),
         ({"cleanup": "undo"}, "cleanup must be a list"),
         ({"cleanup": [print]}, "instead of an ordinary function"),
     ],
