@@ -122,6 +122,16 @@ def test_upcast_selects_a_name_whatever_else_is_in_the_union(open_journal: Open,
         assert read(open_journal, operation, upcast={"old": lambda old: old | {field: "new"}}) == [new(cents=5)] * 3
 
 
+def test_upcast_still_selects_a_discriminator_that_a_new_class_shares(open_journal: Open) -> None:
+    paid = model("Paid", "paid")
+    write(open_journal, paid, paid(cents=5))
+    refunded = pydantic.create_model("Refunded", __base__=paid)
+    write(open_journal, paid | refunded, refunded(cents=7))
+
+    upcast = {"paid": paid.model_validate}
+    assert read(open_journal, paid | refunded, upcast=upcast) == [paid(cents=5), refunded(cents=7)]
+
+
 @pytest.mark.parametrize("annotation", [str, Literal["old", "new"]])
 def test_upcast_does_not_select_an_ordinary_field(open_journal: Open, annotation: Any) -> None:
     listed = make_dataclass("Listed", [("type", annotation)])
