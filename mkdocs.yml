@@ -69,6 +69,7 @@ nav:
       - event-journal/effects.md
       - event-journal/state.md
       - event-journal/compact.md
+      - event-journal/import.md
   - Writing jobs:
       - Tutorial: jobs/index.md
       - jobs/effects.md

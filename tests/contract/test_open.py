@@ -138,6 +138,7 @@ def test_close_is_idempotent(j: Journal) -> None:
 METHODS: dict[str, Callable[[Journal], Any]] = {
     "append": lambda j: j.append("s", 1, op_id="1"),
     "append_all": lambda j: j.append_all("s", [("1", 1)]),
+    "import_events": lambda j: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
     "append_across": lambda j: j.append_across([("s", "1", 1)]),
     "find": lambda j: j.find("s", "1"),
     "append nothing": lambda j: j.append_all("s", []),

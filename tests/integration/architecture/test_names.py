@@ -47,6 +47,7 @@ METHODS = {
     "find",
     "head",
     "history",
+    "import_events",
     "load",
     "read",
     "rebuild",

@@ -1,0 +1,137 @@
+"""`import_events`."""
+
+import json
+import operator
+import tracemalloc
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, IdentityConflictError, Intent, Journal, Reducer
+from journal.errors import InvalidOperationError, OperationRefusedError
+from tests.support.stubs import Clock
+
+Open = Callable[..., Journal]
+
+PAST = 1_557_933_640_123_456_000
+PAST_TEXT = "2019-05-15T17:20:40.123456+02:00"
+
+
+@dataclass
+class Paid:
+    cents: int
+
+
+@dataclass
+class Refunded:
+    cents: int
+
+
+def row(number: int, **fields: Any) -> dict[str, Any]:
+    return {"stream": "ann", "op_id": str(number), "at": PAST, "operation": number} | fields
+
+
+@pytest.mark.parametrize("at", [PAST, PAST_TEXT, datetime.fromisoformat(PAST_TEXT)])
+def test_event_keeps_its_time_actor_and_metadata(j: Journal, clock: Clock, at: object) -> None:
+    assert j.import_events([row(1, at=at, actor="bob", metadata={"ip": "::1", "$imported": "earlier"})]) == 1
+
+    (event,) = j.read()
+    assert (event.at, event.actor, event.metadata) == (PAST, "bob", {"ip": "::1", "$imported": str(clock.now)})
+    assert list(j.verify()) == []
+
+
+def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> None:
+    j = open_journal(state=Reducer(int, operator.add, int))
+
+    assert j.import_events([]) == 0
+    assert j.import_events([row(1), row(2), row(1), row(3)]) == 3
+    assert j.import_events([row(2, at=PAST + 1), row(4)]) == 1
+
+    assert [(each.operation, each.at) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
+    assert j.load("ann").state == 10
+
+
+def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
+    j.import_events([row(1)])
+    j.compact("ann", j.head())
+
+    assert j.import_events([row(1)]) == 0
+
+
+@pytest.mark.parametrize(
+    "bad, error, field",
+    [
+        (row(2, at=PAST // 10**9), ValueError, "at must"),
+        (row(2, at=PAST // 10**6), ValueError, "at must"),
+        (row(2, at=PAST // 10**3), ValueError, "at must"),
+        (row(2, at=2**63), ValueError, "at must"),
+        (row(2, at=1.5e18), ValueError, r"\$\.at"),
+        (row(2, at="2019-05-15T15:20:40"), ValueError, r"\$\.at"),
+        (row(2, at=datetime.fromisoformat("2019-05-15")), ValueError, r"\$\.at"),
+        (row(2, stream=""), ValueError, "stream"),
+        (row(2, op_id=2), ValueError, "op_id"),
+        (row(2, actor=None), ValueError, "actor"),
+        (row(2, metadata={"attempt": 1}), ValueError, "metadata"),
+        ({"stream": "ann", "op_id": "2", "at": PAST}, ValueError, "operation"),
+        (("ann", "2", PAST, 2), ValueError, "object"),
+        (row(2, operation="two"), InvalidOperationError, "operation"),
+        (row(2, actor="eve"), OperationRefusedError, "authorize"),
+        (row(1, operation=2), IdentityConflictError, "different value"),
+    ],
+)
+def test_bad_row_is_named_and_import_can_be_repeated(
+    open_journal: Open, bad: Any, error: type[Exception], field: str
+) -> None:
+    j = open_journal(operation=int, authorize=lambda actor, *_: actor != "eve")
+
+    with pytest.raises(error, match=field) as caught:
+        j.import_events([row(1), bad, row(3)])
+    caught.match("row 2")
+
+    j.import_events([row(1), row(2), row(3)])
+    assert [each.operation for each in j.read()] == [1, 2, 3]
+
+
+def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
+    sent: list[str] = []
+    j.import_events([row(1)])
+    j.append("ann", 2, op_id="2", metadata=next(j.read()).metadata)
+    j.import_events([row(2), row(3)])
+    last = j.head()
+
+    def intents(event: Committed) -> Iterator[Intent]:
+        yield Intent(event.effect_key("mail"), lambda: sent.append(event.op_id))
+
+    assert j.recover(intents=intents) == last
+    assert sent == ["2"]
+
+
+def test_export_keeps_the_classes_of_events(open_journal: Open) -> None:
+    typed = open_journal(operation=Paid | Refunded)
+    typed.append_all("ann", [("1", Paid(5)), ("2", Refunded(5))])
+    typed.close()
+    lines = [json.dumps(vars(each)) for each in open_journal().read()]
+
+    with journal.open(":memory:", operation=Paid | Refunded) as copy:
+        copy.import_events(map(json.loads, lines))
+
+        assert [each.operation for each in copy.read()] == [Paid(5), Refunded(5)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count, size", [(600, 1_000), (12, 1_000_000)])
+def test_memory_does_not_grow_with_the_number_of_events(j: Journal, count: int, size: int) -> None:
+    def peak_bytes(numbers: range) -> int:
+        tracemalloc.start()
+        try:
+            j.import_events(row(number, operation="x" * size) for number in numbers)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    few = peak_bytes(range(count))
+    assert peak_bytes(range(count, 4 * count)) < 1.5 * few
