@@ -123,3 +123,13 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
     with pytest.raises(journal.errors.CorruptRecordError):
         outbox.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))
+
+
+@pytest.mark.parametrize("metadata", [b"{", b'{"a":1}', b' {"a":"b"}', b'{"$imported":"1"}', b'{"a":"\xff"}'])
+def test_entry_with_forged_metadata_is_refused(tmp_path: Path, metadata: bytes) -> None:
+    entry = OutboxRow("s", "forged", "", 0, b"1", metadata=metadata)
+    with open_with_entries(tmp_path, ("replaced", 1), ("next", 2)) as j:
+        j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
+
+        assert j.drain() == 1
+        assert [each.op_id for each in j.outbox() if each.reason] == ["forged"]

@@ -172,3 +172,13 @@ def test_typed_handle_drains_jobs_but_enqueues_no_event_among_them(postgres_url:
             app.journal.enqueue(connection, "welcome", Order(1), op_id="2")
         app.recover()
         assert handler.job("1").result() == "Hello, Ann"
+
+
+def test_enqueued_events_keep_their_metadata(postgres_server: str, postgres_url: str) -> None:
+    with journal.open(postgres_url) as j:
+        with connect(postgres_server) as connection:
+            j.enqueue(connection, "orders", 1, op_id="a", metadata={"tenant": "é"})
+            j.enqueue(connection, "orders", 2, op_id="b")
+        assert j.drain() == 2
+        assert [event.metadata for event in j.read()] == [{"tenant": "é"}, {}]
+    assert sql(postgres_url, "SELECT metadata FROM operations ORDER BY position") == [({"tenant": "é"},), (None,)]
