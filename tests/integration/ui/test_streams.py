@@ -222,3 +222,9 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
             j.delete_cursor("receipts")
     assert totals[0] == totals[1]
     assert totals[0]["rows"] > 100
+
+
+def test_page_of_an_event_shows_its_escaped_metadata(j: Journal) -> None:
+    j.append("orders", 1, op_id="a", metadata={"tenant": "<acme>"})
+    with mounted(j) as client:
+        assert "&lt;acme&gt;" in client.get("stream?name=orders&id=a").text

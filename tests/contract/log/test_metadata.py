@@ -1,0 +1,120 @@
+"""The metadata of events."""
+
+import contextlib
+import dataclasses
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import AlreadyCommitted, Committed, IdentityConflictError, Journal
+from journal._runtime.locations import move
+from journal.admin import Admin
+from journal.testing import ManualClock
+
+IDS = {"correlation_id": "request-7", "traceparent": "00-ab-cd-01"}
+METADATA = IDS | {"address": "zoë@example.org"}
+OpenJournal = Callable[..., Journal]
+
+
+@dataclasses.dataclass
+class Order:
+    cents: int
+
+
+def stored(j: Journal, stream: str | None = None) -> list[dict[str, str]]:
+    return [event.metadata for event in j.read(stream)]
+
+
+def test_each_append_stores_metadata(j: Journal) -> None:
+    with journal.open(":memory:") as memory:
+        for each in (j, memory):
+            results = [
+                each.append("a", 1, op_id="1", metadata=METADATA),
+                *each.append_all("a", [("2", 2), ("3", 3)], metadata=METADATA),
+                *each.append_across([("a", "4", 4), ("b", "4", 4)], metadata=METADATA),
+                each.append("a", 5, op_id="5"),
+            ]
+            assert stored(each) == [METADATA] * 5 + [{}]
+            assert set(each.read()) == set(results)
+            assert [entry.fields.get("metadata") for entry in each.log()] == [METADATA] * 5 + [None]
+            assert list(each.verify(deep=True)) == []
+
+
+def test_repeat_returns_the_first_metadata(j: Journal) -> None:
+    j.append("a", 1, op_id="1", metadata=METADATA)
+    repeat = j.append("a", 1, op_id="1", metadata={"other": "value"})
+    assert isinstance(repeat, Committed)
+    assert (repeat.repeated, repeat.metadata) == (True, METADATA)
+    assert j.find("a", "1") == repeat
+
+
+@pytest.mark.parametrize("metadata", ["text", {"a": None}, {1: "a"}, {"a": "\ud800"}, {"a": "x" * 16_384}])
+def test_invalid_metadata_stores_nothing(j: Journal, metadata: Any) -> None:
+    with pytest.raises((TypeError, ValueError), match=r"^metadata "):
+        j.append("a", 1, op_id="1", metadata=metadata)
+    assert stored(j) == []
+
+
+def test_step_that_returns_an_event_keeps_its_metadata(j: Journal) -> None:
+    event = j.append("a", 1, op_id="1", metadata=METADATA)
+    assert j.step("load", lambda: event, returns=Committed) == event
+
+
+@pytest.mark.parametrize("removal", ["compact", "erase", "compact and erase"])
+def test_removal_drops_metadata_and_still_recognizes_a_repeat(
+    open_journal: OpenJournal, path: Path, tmp_path: Path, removal: str
+) -> None:
+    typed = open_journal(operation=Order)
+    event = typed.append("a", Order(5), op_id="1", metadata=METADATA)
+    if "compact" in removal:
+        typed.compact("a", event.position)
+    typed.close()
+    with journal.open(path) as j:
+        if "erase" in removal:
+            Admin(j).erase_stream("a", actor="ann", reason="request")
+
+        assert isinstance(j.append("a", {"cents": 5}, op_id="1", metadata=IDS), AlreadyCommitted)
+        with pytest.raises(IdentityConflictError):
+            j.append("a", {"cents": 6}, op_id="1", metadata=METADATA)
+        assert list(j.verify()) == []
+        j.backup(tmp_path / "backup")
+    assert b"example.org" not in (tmp_path / "backup" / "data.mdb").read_bytes()
+
+
+def test_repeat_is_recognized_after_retention(path: Path) -> None:
+    clock = ManualClock()
+    with contextlib.closing(journal.App(path, clock=clock, retention=60)) as app:
+        app.handler("orders", name="ship")(lambda order: None)
+        orders = [("1", 1), ("2", 2)]
+        app.journal.append_all("orders", orders, metadata=METADATA)
+        assert app.recover().completed == 2
+        clock.advance(86_400)
+        app.recover()
+
+        assert [type(each) for each in app.journal.append_all("orders", orders)] == [AlreadyCommitted] * 2
+        assert list(app.journal.verify()) == []
+
+
+def test_private_stream_stores_no_metadata(path: Path) -> None:
+    with contextlib.closing(journal.App(path)) as app:
+        ship = app.handler(name="ship")(lambda order: None)
+        app.journal.append_across([("orders", "1", 1), (ship, "1", 1)], metadata=METADATA)
+        assert (stored(app.journal, "orders"), stored(app.journal, "ship")) == ([METADATA], [{}])
+
+
+@pytest.mark.slow
+def test_rebuild_restore_and_move_keep_metadata(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
+    source, restored, moved = new_journal_location(), new_journal_location(), new_journal_location()
+    with journal.open(source) as j:
+        j.append("a", 1, op_id="1", metadata=METADATA)
+        if not source.startswith("postgresql:"):
+            j.rebuild()
+        j.backup(tmp_path / "backup")
+    journal.restore(tmp_path / "backup", restored)
+    move(source, moved)
+    for location in (restored, moved):
+        with journal.open(location) as j:
+            assert (stored(j), list(j.verify())) == ([METADATA], [])

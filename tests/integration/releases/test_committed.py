@@ -1,0 +1,87 @@
+"""`Committed` has gained a field since version 0.5, whose keys and hashes of it must stay valid."""
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal._runtime.locations import migrate
+from tests.support.migration import ROOT, OtherVersion
+
+pytestmark = pytest.mark.needs("git history")
+
+PROGRAM = """
+from journal import Committed
+
+calls = []
+
+def keep(events, amount):
+    calls.append("reduce")
+    return events
+
+app = journal.App(location, state=journal.Reducer(list, keep, list[Committed[int]], snapshot_every=1))
+
+@app.step
+def load(stream: str) -> Committed[int]:
+    calls.append("load")
+    return next(app.journal.read(stream))
+
+@app.effect
+def mail(event: Committed[int], text: str, fields: dict) -> None:
+    calls.append("mail")
+
+@app.effect(once_per=lambda event: event.op_id)
+def charge(event: Committed) -> None:
+    calls.append("charge")
+
+@app.handler
+def fulfil(submitted: Committed[int]) -> str:
+    event = load(submitted.stream)
+    mail(event, repr(event), vars(event))
+    charge(event)
+    return app.wait_for("approval")
+
+app.journal.append("orders", 5, op_id="1")
+app.journal.load("orders")
+(event,) = app.journal.read("orders")
+app.journal.run_effect("direct", run=lambda: calls.append("direct"), request=event)
+job = fulfil.submit(event, id="1")
+app.recover()
+"""
+
+
+def test_program_that_passes_and_returns_events_continues_with_the_same_keys(
+    start_release: Callable[[str], OtherVersion], new_journal_location: Callable[[], str]
+) -> None:
+    location, old = new_journal_location(), start_release("0.5")
+    program = f"location = {location!r}\n{PROGRAM}"
+    keys = "[effect.key for effect in app.journal.effects()]"
+    old.run(program)
+    assert set(old.evaluate("calls")) == {"reduce", "direct", "load", "mail", "charge"}
+    old_keys = old.evaluate(keys)
+    old.run("app.close()")
+
+    migrate(location)
+
+    with contextlib.closing(OtherVersion(ROOT)) as new:
+        new.run(program)
+        new.run("job.deliver('approval', 'yes'); app.recover(); charge(event)")
+        assert new.evaluate("job.result(0), calls") == ["yes", []]
+        assert new.evaluate(keys) == old_keys
+
+
+def test_events_that_the_release_has_moved_have_no_metadata(
+    start_release: Callable[[str], OtherVersion], tmp_path: Path
+) -> None:
+    source, target, old = str(tmp_path / "source"), str(tmp_path / "target"), start_release("0.5")
+    old.run(f"with journal.open({source!r}) as j: j.append('orders', 'book', op_id='1')")
+    old.run(f"from journal._runtime.locations import move; move({source!r}, {target!r})")
+
+    migrate(target)
+
+    with journal.open(target) as j:
+        j.append("orders", "pen", op_id="2", metadata={"a": "b"})
+        assert [event.metadata for event in j.read()] == [{}, {"a": "b"}]
+        assert list(j.verify(deep=True)) == []
