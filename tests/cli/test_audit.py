@@ -365,3 +365,12 @@ def test_quoted_message_passes_unless_it_is_cut_or_covers_nothing(tmp_path: Path
 
     log.write_text(f"order_seen journal_id={j.journal_id!r} position=1")
     assert run("audit", "logs", path, log).exit_code == 1
+
+
+def test_log_with_ids_from_metadata_matches(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    with journal.open(path, logger=standard_logger(log)) as j:
+        j.append("orders", 1, op_id="1", metadata={"correlation_id": "x' position=9\njournal_id='y"})
+        j.recover(intents=lambda event: [journal.Intent("mail", run=lambda: None)])
+
+    assert run("audit", "logs", path, log, "--complete").exit_code == 0

@@ -57,7 +57,7 @@ class FakeSource:
     def read_page(self) -> Steps[list[Order]]:
         return done(self.pages.pop(0) if self.pages else [])
 
-    def prepare(self, intent: Intent, position: int) -> FakeEffect:
+    def prepare(self, intent: Intent, committed: Order) -> FakeEffect:
         return FakeEffect(intent, str(intent.key).encode(), self.calls)
 
     def prefetch(self, operations: list[Operation[Order, FakeEffect]]) -> Steps[None]:

@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 import journal
-from journal import AlreadyCommitted, Committed, IdentityConflictError, Journal
+from journal import AlreadyCommitted, Committed, IdentityConflictError, Intent, Journal
 from journal._runtime.locations import move
 from journal.admin import Admin
 from journal.testing import ManualClock
+from tests.support.stubs import RecordingLogger
 
 IDS = {"correlation_id": "request-7", "traceparent": "00-ab-cd-01"}
 METADATA = IDS | {"address": "zoë@example.org"}
@@ -118,3 +119,40 @@ def test_rebuild_restore_and_move_keep_metadata(new_journal_location: Callable[[
     for location in (restored, moved):
         with journal.open(location) as j:
             assert (stored(j), list(j.verify())) == ([METADATA], [])
+
+
+@pytest.mark.parametrize("concurrency", [1, 3])
+def test_effects_pass_on_the_ids_of_their_own_event(open_journal: OpenJournal, concurrency: int) -> None:
+    logger = RecordingLogger()
+    j = open_journal(logger=logger)
+    j.append("orders", 1, op_id="a", metadata=METADATA)
+    j.append("orders", 2, op_id="b")
+    j.append("orders", 3, op_id="c", metadata={"correlation_id": "other"})
+    expected = {"a": IDS, "b": {}, "c": {"correlation_id": "other"}}
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.op_id, run=lambda: j.append("mails", 1, op_id=event.op_id).position)]
+
+    j.recover(intents=intents, concurrency=concurrency)
+    j.append("later", 1, op_id="b")
+
+    assert {event.op_id: event.metadata for event in j.read("mails")} == expected
+    assert stored(j, "later") == [{}]
+    for name in ("operation_committed", "effect_intended", "effect_accepted"):
+        assert logger.named(name)
+        for line in logger.named(name):
+            logged = {key: value for key, value in line.values.items() if key in METADATA}
+            assert logged == expected[line.values.get("op_id") or line.values["key"]]
+
+
+def test_own_metadata_takes_precedence_over_inherited_ids(j: Journal) -> None:
+    largest = {"a": "x" * 16_376}
+
+    def run() -> None:
+        j.append("mails", 1, op_id="1", metadata={"traceparent": "own"})
+        j.append("mails", 2, op_id="2", metadata=largest)
+
+    j.append("orders", 1, op_id="1", metadata=METADATA)
+    j.recover(intents=lambda event: [Intent("mail", run=run)])
+
+    assert stored(j, "mails") == [IDS | {"traceparent": "own"}, largest]
