@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 import journal
-from benchmarks import event_history, event_types, event_workloads as workloads, measure, servers
+from benchmarks import event_commands, event_history, event_types, event_workloads as workloads, measure, servers
 from benchmarks.event_stores import Store, open_store
 from benchmarks.event_workloads import Round, check, take
 from tests.support.postgres import programs, sql, with_schema
@@ -75,6 +75,8 @@ class Comparison:
             self._history()
         if is_nearest and self.options.selects("types"):
             self._types()
+        if is_nearest and self.options.selects("execute"):
+            self._execute()
         if is_nearest and self.options.selects("open"):
             self._open()
 
@@ -146,6 +148,18 @@ class Comparison:
             "Microseconds of CPU time to read an event, by the number of declared types. Lower is better.",
             ["Types", f"With {few}", f"With {many}", *measure.RATIO_COLUMNS],
             rows,
+        )
+
+    def _execute(self) -> None:
+        self._progress("Execute")
+        with ExitStack() as stack:
+            opened = stack.enter_context(journal.open(self._new_location(stack), state=event_commands.BALANCE))
+            cases = {name: partial(event_commands.cpu_us, opened, way) for name, way in event_commands.WAYS.items()}
+            times = measure.in_rounds(cases, self.options.rounds)
+        measure.print_table(
+            "Microseconds of this process's CPU time for a request. Lower is better.",
+            ["Request", "`load`, `find`, `append`", "`execute`", *measure.RATIO_COLUMNS],
+            [["Check a balance and store an event", *_growth(times["loop"], times["execute"], 1.4)]],
         )
 
     def _open(self) -> None:

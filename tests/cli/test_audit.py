@@ -59,6 +59,24 @@ def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> 
         assert run(*command, path).exit_code == 0
 
 
+def order_twice(tx: journal.Transaction) -> None:
+    tx.append("orders", 1)
+    tx.append("orders", 2)
+
+
+def test_command_is_logged_audited_and_shown(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    with journal.open(path, logger=json_logger(log)) as j:
+        j.execute(order_twice, key="r1")
+
+    line = json.loads(log.read_text().splitlines()[-1])
+    assert (line["event"], line["key"]) == ("step_recorded", '["journal.command","r1"]')
+    assert audit_findings(path, log) == []
+    assert "journal.command" in run("log", path).output
+    assert "order_twice" in run("show", path, "r1").output
+    assert [entry["position"] for entry in run_json("show", path, "r1")[0]["timeline"]] == [1, 2, 3]
+
+
 @pytest.mark.parametrize("later_events", [0, 1])
 def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, later_events: int) -> None:
     backup, log = tmp_path / "backup", tmp_path / "log.jsonl"

@@ -135,11 +135,16 @@ def test_close_is_idempotent(j: Journal) -> None:
     j.close()
 
 
+def do_nothing(tx: object) -> None:
+    pass
+
+
 METHODS: dict[str, Callable[[Journal], Any]] = {
     "append": lambda j: j.append("s", 1, op_id="1"),
     "append_all": lambda j: j.append_all("s", [("1", 1)]),
     "import_events": lambda j: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
     "append_across": lambda j: j.append_across([("s", "1", 1)]),
+    "execute": lambda j: j.execute(do_nothing, key="1"),
     "find": lambda j: j.find("s", "1"),
     "append nothing": lambda j: j.append_all("s", []),
     "read": lambda j: list(j.read()),

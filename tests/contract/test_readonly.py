@@ -30,11 +30,16 @@ def reader(open_journal: Callable[..., Journal]) -> Journal:
     return open_journal(readonly=True)
 
 
+def do_nothing(tx: object) -> None:
+    pass
+
+
 WRITES: dict[str, Callable[[Journal, Any], Any]] = {
     "append": lambda j, called: j.append("s", 2, op_id="2"),
     "import_events": lambda j, called: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
     "append_across": lambda j, called: j.append_across([("s", "2", 2)]),
     "append_all": lambda j, called: j.append_all("s", [("2", 2)]),
+    "execute": lambda j, called: j.execute(do_nothing, key="1"),
     "effect new": lambda j, called: j.effect("new", run=called, reconcile=called),
     "effect open": lambda j, called: j.effect("open", run=called, reconcile=called),
     "effect failed": lambda j, called: j.effect("failed", run=called, reconcile=called),

@@ -44,6 +44,7 @@ METHODS = {
     "delete_cursor",
     "effect",
     "effects",
+    "execute",
     "find",
     "head",
     "history",
@@ -84,7 +85,7 @@ DOCUMENTED = {name for text in PAGES.values() for name in re.findall(r"^::: ([\w
 
 def test_public_names_exist() -> None:
     assert VALUES | {"open", "open_async", "restore", "Journal", "AsyncJournal"} <= set(journal.__all__)
-    assert len(journal.__all__) <= 40
+    assert len(journal.__all__) <= 42
     assert {name for name in METHODS if not callable(getattr(journal.Journal, name, None))} == set()
 
 

@@ -110,6 +110,31 @@ def test_round_trips_to_load_and_append(
         assert call("load", "account").state == 2
 
 
+def deposit(tx: journal.Transaction, accounts: list[str]) -> None:
+    tx.load(accounts[0])
+    for account in accounts:
+        tx.append(account, 1)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    "accounts, validate, trips", [(["ann"], None, 2), (["ann"], lambda *_: None, 3), (["ann", "bob"], None, 3)]
+)
+def test_execute_makes_as_many_round_trips_as_load_and_append(
+    postgres_url: str, counts: Counter[str], is_async: bool, accounts: list[str], validate: Any, trips: int
+) -> None:
+    with opened(postgres_url, is_async, state=COUNTER, validate=validate) as call:
+        call("execute", deposit, accounts, key="1")
+        counts.clear()
+
+        call("append_across", [(each, "2", 1) for each in accounts], expected={"ann": call("load", "ann").sequence})
+        assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
+
+        for key in "34":
+            call("execute", deposit, accounts, key=key)
+            assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
+
+
 def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url: str) -> None:
     withdrawals = Reducer(initial=lambda: 2, apply=lambda left, amount: range(left)[-amount], type=int)
     with journal.open(postgres_url, state=withdrawals) as j, journal.open(postgres_url, state=withdrawals) as other:
