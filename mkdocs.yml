@@ -68,6 +68,7 @@ nav:
       - event-journal/service.md
       - event-journal/effects.md
       - event-journal/state.md
+      - event-journal/read.md
       - event-journal/compact.md
       - event-journal/import.md
   - Writing jobs:

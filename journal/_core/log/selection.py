@@ -1,0 +1,95 @@
+"""The options of `Journal.read`: a range of positions, a direction, a limit and the types of the events."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from journal._core.log.reading import Scan, check_range, unless_lost
+from journal._core.log.restores import check_not_lost
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import check_cursor, check_in_log, check_not_compacted, read_epoch
+from journal._core.validation import check_bool, check_int, check_limit
+from journal._store import PAGE_RECORDS, Reader
+from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
+from journal.values import Committed
+
+_SEARCH_RECORDS: Final = 2048
+"""The events that a read by type examines at once. Most are skipped, so smaller pages would mostly cost round trips."""
+
+
+class Selection:
+    """The checked arguments of one call of `read`."""
+
+    def __init__(
+        self,
+        schema: Schema,
+        stream: str | None,
+        *,
+        after: int,
+        before: int | None,
+        limit: int | None,
+        backwards: bool,
+        types: object,
+    ) -> None:
+        self._schema = schema
+        self._stream, self._after = check_range(stream, after)
+        self._through = sys.maxsize if before is None else check_int(before, "before", 0) - 1
+        self._limit = check_limit(limit)
+        self._types = None if types is None else schema.type_filter(types, "types")
+        self._backwards = backwards
+        check_bool(backwards, "backwards")
+        if backwards and stream is None:
+            raise ValueError("backwards=True needs a stream; pass its name as the first argument")
+
+    def check_start(self, reader: Reader) -> None:
+        """Raise if `after` is invalid. A backward read may end before it reaches the compacted events."""
+        if self._backwards:
+            check_not_lost(reader, self._after, check_in_log(reader, self._after))
+        else:
+            check_cursor(reader, self._stream, self._after)
+
+    def pages(self, reader: Reader) -> Iterator[list[Committed]]:
+        """Iterate lazily over non-empty pages of the events. Raise only on reaching an invalid one."""
+        if self._backwards and self._stream is not None:
+            return self._pages_backwards(reader, self._stream)
+        size = _SEARCH_RECORDS if self._types else None
+        scan = Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
+        return unless_lost(reader, scan.pages(self._schema, self._limit), self._after)
+
+    def _pages_backwards(self, reader: Reader, stream: str) -> Iterator[list[Committed]]:
+        """Read ever earlier ranges of the stream, and reverse each of them."""
+        epoch = read_epoch(reader, stream)
+        end = max(self._after, epoch.start, epoch.last_dropped)
+        through = reader.last_operation(stream, max(self._through, 0))
+        limit, size = self._limit, min(self._limit, PAGE_RECORDS)
+        while limit and through > end:
+            after = max(end, reader.last_operation(stream, through, size))
+            scan = Scan(reader, stream, after, through=through, types=self._types, size=size)
+            events = self._read_range(scan, size)
+            if events is None:
+                size //= 2
+                continue
+            if page := list(islice(reversed(events), limit)):
+                yield page
+            limit -= len(page)
+            through, size = after, min(2 * size, PAGE_RECORDS)
+        if limit:
+            check_not_compacted(reader, stream, self._after)
+
+    def _read_range(self, scan: Scan, size: int) -> list[Committed] | None:
+        """Return the matches in a range of `size` events, or `None` if the range must be split.
+
+        That is the case if they exceed the bytes of one page, or if one is invalid, because the later ones come first.
+        """
+        pages = scan.pages(self._schema, size)
+        if size == 1:
+            return next(pages, [])
+        with contextlib.suppress(CompactedCursorError, CorruptRecordError, InvalidOperationError):
+            events = next(pages, [])
+            if next(pages, None) is None:
+                return events
+        return None
