@@ -144,6 +144,62 @@ async def submit_without_an_input(app: App) -> None:
     fulfil.submit(id="1")  # type: ignore[call-arg]  # an order is missing
 
 
+class Voided(msgspec.Struct):
+    reason: str
+
+
+class Till(msgspec.Struct):
+    receipts: int = 0
+
+
+def count_receipt(till: Till, event: Receipt) -> Till:
+    return Till(till.receipts + 1)
+
+
+tills = journal.Reducer(initial=Till, apply=count_receipt, type=Till, prefix="till:", events=Receipt)
+
+
+async def infer_states(j: Journal, a: AsyncJournal, app: App, plain: journal.Reducer) -> None:
+    counts = journal.Reducer[int](initial=int, apply=lambda count, _: count + 1, type=int)
+    untyped = journal.Reducer(initial=list, apply=lambda events, event: [*events, event], type=list[str])
+    latest = journal.Reducer(initial=lambda: None, apply=count_receipt, type=Till | None)
+    merged = journal.Reducer(initial=dict, apply=lambda state, event: state | event, type=dict)
+    nested = journal.Reducer(initial=lambda: {"ids": []}, apply=lambda state, _: {"ids": state["ids"]}, type=dict)
+    reducers = [tills, counts]
+    journal.open("tills.journal", state=reducers)
+    journal.open_async("tills.journal", state=[untyped, merged, nested])
+    await infer_states(j, a, app, tills)
+
+    assert_type(j.load(tills.stream("7")).state, Till)
+    assert_type((await a.load(tills.stream("7"))).state, Till)
+    assert_type(app.journal.load(counts.stream("7")).state, int)
+    assert_type(j.load(latest.stream("7")).state, Till | None)
+    assert_type(j.load(plain.stream("7")).state, Any)
+    assert_type(j.load("till:7").state, Any)
+    _ = j.load(tills.stream("7")).state.receipt  # type: ignore[attr-defined]  # misspelled field
+
+
+async def infer_events(j: Journal, a: AsyncJournal) -> None:
+    assert_type(next(j.read()).operation, Any)
+    assert_type(next(j.read(types=Receipt)).operation, Receipt)
+    assert_type((await anext(a.read(types=Receipt))).operation, Receipt)
+    assert_type(next(j.read(types=Receipt | Voided)).operation, Any)
+    _ = next(j.read(types=Receipt)).operation.numbers  # type: ignore[attr-defined]  # misspelled field
+
+
+def issue(tx: journal.Transaction, till: str, number: int) -> None:
+    assert_type(tx.load(tills.stream(till)), Till)
+    _ = tx.load(tills.stream(till)).receipt  # type: ignore[attr-defined]  # misspelled field
+    tx.append(tills.stream(till), Receipt(str(number)))
+
+
+async def check_commands(j: Journal, a: AsyncJournal) -> None:
+    j.execute(issue, "7", 1, key="1")
+    await a.execute(issue, "7", 1, key="1")
+    j.execute(issue, "7", "1", key="1")  # type: ignore[arg-type]  # the number is not an int
+    await a.execute(issue, "7", key="1")  # type: ignore[arg-type]  # the number is missing
+
+
 def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect("charge-7", run=wrong, reconcile=find)  # type: ignore[arg-type]  # run takes no arguments
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
