@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -156,3 +157,23 @@ def test_own_metadata_takes_precedence_over_inherited_ids(j: Journal) -> None:
     j.recover(intents=lambda event: [Intent("mail", run=run)])
 
     assert stored(j, "mails") == [IDS | {"traceparent": "own"}, largest]
+
+
+def test_line_is_logged_if_a_record_factory_sets_one_of_its_fields(
+    j: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    default = logging.getLogRecordFactory()
+
+    def with_request_id(*arguments: Any, **keywords: Any) -> logging.LogRecord:
+        record = default(*arguments, **keywords)
+        record.correlation_id = "from-the-framework"
+        return record
+
+    logging.setLogRecordFactory(with_request_id)
+    try:
+        with caplog.at_level(logging.INFO, "journal"):
+            j.append("orders", 1, op_id="1", metadata={"correlation_id": "request-7"})
+    finally:
+        logging.setLogRecordFactory(default)
+
+    assert "request-7" in caplog.text
