@@ -17,7 +17,14 @@ class Wrong:
         return "<wrong>"
 
 
+def do_nothing(tx: journal.Transaction, *arguments: object) -> None:
+    pass
+
+
 VALID_ARGUMENTS: dict[str, Any] = {
+    "command": do_nothing,
+    "arguments": 1,
+    "events": [],
     "stream": "s",
     "operation": 1,
     "op_id": "1",
@@ -55,6 +62,12 @@ def required_arguments(method: str) -> dict[str, Any]:
     return {one.name: VALID_ARGUMENTS[one.name] for one in parameters if one.default is one.empty}
 
 
+def call_with(j: Journal, method: str, arguments: dict[str, Any]) -> Any:
+    if method == "execute":  # Its first parameters are positional, and its key is optional only in a handler.
+        return j.execute(arguments.pop("command"), arguments.pop("arguments"), **{"key": "k", **arguments})
+    return getattr(j, method)(**arguments)
+
+
 def each_parameter() -> Iterator[tuple[str, str]]:
     for method, function in inspect.getmembers(Journal, inspect.isfunction):
         if not method.startswith("_") and method not in EXCLUDED_METHODS:
@@ -73,7 +86,7 @@ def error_message(call: Callable[[], Any]) -> str:
 
 @pytest.mark.parametrize("method, name", list(each_parameter()))
 def test_wrong_argument_type_error_includes_value(j: Journal, method: str, name: str) -> None:
-    text = error_message(lambda: getattr(j, method)(**{**required_arguments(method), name: Wrong()}))
+    text = error_message(lambda: call_with(j, method, {**required_arguments(method), name: Wrong()}))
 
     assert "wrong" in text.lower()  # Only the type is shown if the value could be a payload.
     assert j.head() == 0

@@ -47,7 +47,7 @@ def test_handler_gets_no_job(path: Path, count: int, size: int, ordered_by: Any,
         assert sum(each.submitted for each in admin.activity()) == 1
         with pytest.raises(JobNotFoundError):
             admin.job("welcome", "0")
-        if isinstance(path, str):
+        if str(path).startswith("postgres"):
             assert sql(path, "SELECT id FROM jobs") == [("new",)]
         app.recover()
         assert seen == ["Ann"]
@@ -138,4 +138,4 @@ def test_restored_journal_has_no_job_to_look_up(app: App, tmp_path: Path) -> Non
         assert j.import_events(rows(2)) == 1
         status = Admin(j).status()
         assert (status.restore_unconfirmed, status.pending) == (True, 0)
-        assert j.recover(intents=lambda _: pytest.fail("intents was called")) == j.head()
+        assert j.recover(intents=lambda _: pytest.fail("intents was called")) == int(j.head())

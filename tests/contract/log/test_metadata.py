@@ -102,7 +102,7 @@ def test_repeat_is_recognized_after_retention(path: Path) -> None:
 
 def test_private_stream_stores_no_metadata(path: Path) -> None:
     with contextlib.closing(journal.App(path)) as app:
-        ship = app.handler(name="ship")(lambda order: None)
+        ship: Any = app.handler(name="ship")(lambda order: None)
         app.journal.append_across([("orders", "1", 1), (ship, "1", 1)], metadata=METADATA)
         assert (stored(app.journal, "orders"), stored(app.journal, "ship")) == ([METADATA], [{}])
 
