@@ -4,12 +4,15 @@ import argparse
 import sys
 import time
 
+from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 
-WORKLOADS = {workload.name: workload for workload in (EffectSimulation, ConsumerSimulation, JobSimulation)}
+WORKLOADS = {
+    workload.name: workload for workload in (EffectSimulation, CommandSimulation, ConsumerSimulation, JobSimulation)
+}
 
 
 def main() -> None:
@@ -18,7 +21,9 @@ def main() -> None:
     parser.add_argument("workload", choices=[*WORKLOADS, "composition"])
     parser.add_argument("--seed", type=int, help="print the trace of this seed, or its reduced application")
     parser.add_argument("--first", type=int, default=0, help="the first seed to try")
-    parser.add_argument("--seconds", type=float, default=60, help="the CPU time to spend on effects, consumers or jobs")
+    parser.add_argument(
+        "--seconds", type=float, default=60, help="the CPU time to spend on any workload but composition"
+    )
     parser.add_argument("--count", type=int, default=1_000, help="the number of seeds to try for composition")
     options = parser.parse_args()
     if options.workload == "composition":

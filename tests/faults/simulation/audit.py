@@ -16,6 +16,7 @@ from journal._codec.keys import decode_key
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.queue.schedules import _ChangedError
 from journal._core.jobs.running.waits import _ValueArrived
+from journal._core.log.snapshots import StaleStateError
 from journal._core.requests import Suspended
 from journal._format.records import (
     ACCEPTED,
@@ -291,7 +292,7 @@ class Audit:
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
         if isinstance(
-            write.result, Suspended | _ValueArrived | _ChangedError
+            write.result, Suspended | _ValueArrived | _ChangedError | StaleStateError
         ):  # The decision has rejected its own write.
             return
         self.sim.check(isinstance(write.result, JournalError), "unexpected error in a commit", write.result)

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from journal._core.commands import CommandCall
 from journal._core.consumers.consume import EffectConsumer
 from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
@@ -25,7 +26,7 @@ from journal._core.requests import Acquire, Run
 from journal._format import job_index as keys
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._storage import gaps
-from journal._store import Write
+from journal._store import STREAMS, Write
 from recovery import Verdict
 from recovery.window import Window
 
@@ -118,6 +119,21 @@ EFFECT_BUGS: Final = {
         EffectCall, "is_repeatable", lambda real, call, last: real(call, replace(last, first_at=1 << 62)), "repeated"
     ),
     "gap has a fixed size": Bug(gaps, "_gap_end", lambda _, head: head + GAP_END_MIN, "used twice", {"restore": 1}),
+}
+
+
+def _ignore_loaded_streams(real: Any, call: CommandCall, request_with: Any, write: Write) -> Any:
+    guards = {key: position for key, position in write.guards.items() if not key.startswith(STREAMS)}
+    return real(call, request_with, Write(guards, write.records))
+
+
+def _omit_key(real: Any, call: CommandCall, request_with: Any, write: Write) -> Any:
+    return real(call, request_with, Write(write.guards))
+
+
+COMMAND_BUGS: Final = {
+    "loaded stream is not guarded": Bug(CommandCall, "send", _ignore_loaded_streams, "on an old state"),
+    "key is not stored": Bug(CommandCall, "send", _omit_key, "without their key|without storing its key"),
 }
 
 CONSUMER_BUGS: Final = {

@@ -6,7 +6,8 @@ import pytest
 
 from journal._core.effects import ledger
 from journal._core.jobs.limits.limits import LimitState
-from tests.faults.simulation.bugs import CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, Bug
+from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, Bug
+from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.composition.equivalences import check
 from tests.faults.simulation.composition.source import Action, Application, Callee, Event, Handler, Limit, Order
@@ -16,8 +17,13 @@ from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.simulation import Simulation
 
-WORKLOADS: Final = {EffectSimulation: EFFECT_BUGS, ConsumerSimulation: CONSUMER_BUGS, JobSimulation: JOB_BUGS}
-SEEDS: Final = {EffectSimulation: 200, ConsumerSimulation: 40, JobSimulation: 120}
+WORKLOADS: Final = {
+    EffectSimulation: EFFECT_BUGS,
+    CommandSimulation: COMMAND_BUGS,
+    ConsumerSimulation: CONSUMER_BUGS,
+    JobSimulation: JOB_BUGS,
+}
+SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60, ConsumerSimulation: 40, JobSimulation: 120}
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
 APPLICATIONS: Final = 140
