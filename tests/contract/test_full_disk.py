@@ -2,12 +2,13 @@
 
 import sys
 import threading
+import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
-from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal
+from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, Transaction
 from journal._storage.lmdb.headroom import OUTCOME_BYTES
 from journal.errors import JournalFullError
 from tests.support.journals import accept, leave_open
@@ -99,6 +100,30 @@ def test_append_across_stores_nothing_if_only_its_first_operation_fits(j: Journa
     assert list(j.read()) == []
     disk.allow_all()
     assert j.append_across(transfer) == list(j.read())
+    assert list(j.verify()) == []
+
+
+def pay(tx: Transaction, size: int) -> None:
+    tx.append("ann", uuid.uuid4().hex)  # Only the key can identify a retry.
+    tx.append("bob", "x" * size)
+
+
+@pytest.mark.parametrize("size", [3_000, 100_000])
+def test_full_disk_stores_a_command_with_its_key_or_not_at_all(j: Journal, disk: Disk, size: int) -> None:
+    def execute(number: int) -> list[tuple[int, bool]]:
+        events: list[Any] = j.execute(pay, size, key=str(number))
+        return [(event.sequence, event.repeated) for event in events]
+
+    execute(1)
+    disk.allow(j.stats().file_bytes + 300_000)
+    with pytest.raises(JournalFullError):
+        for number in range(2, 10_000):
+            execute(number)
+
+    assert j.sequence("ann") == j.sequence("bob") == number - 1
+    assert execute(number - 1) == [(number - 1, True)] * 2
+    disk.allow_all()
+    assert execute(number) == [(number, False)] * 2
     assert list(j.verify()) == []
 
 

@@ -15,6 +15,7 @@ from journal import Accepted, Signal
 from journal.errors import JournalFullError
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import lmdb_of
+from tests.faults.powerloss.commands import WALLETS, pay
 from tests.support.lines import append_line, read_lines
 
 PROCESSES = 4
@@ -113,6 +114,35 @@ def test_processes_that_fill_a_disk_lose_no_outcome(
 
         assert sum(counts) > 50
         check(path, outside, processes)
+
+
+def pay_until_full(path: pathlib.Path, name: str) -> int:
+    """Return the number of commands that succeeded."""
+    count = 0
+    with journal.open(path, map_size=2**20) as j, contextlib.suppress(JournalFullError):
+        send_to_parent("open")
+        receive_from_parent()
+        while True:
+            pay(j, f"{name}/{count}")
+            count += 1
+    return count
+
+
+def test_commands_that_fill_a_disk_keep_their_keys(processes: Processes, disk: pathlib.Path) -> None:
+    workers = [processes.start(pay_until_full, disk / "journal", str(index)) for index in range(PROCESSES)]
+    for worker in workers:
+        assert worker.receive() == "open"
+    for worker in workers:
+        worker.send("go")
+    counts = [worker.value() for worker in workers]
+    mount("-o", f"remount,{LARGE}", str(disk))
+
+    with journal.open(disk / "journal") as j:
+        assert len(list(j.read())) == len(WALLETS) * sum(counts) > 0
+        for index, count in enumerate(counts):
+            for number in range(count + 1):
+                assert [event.repeated for event in pay(j, f"{index}/{number}")] == [number < count] * len(WALLETS)
+        assert list(j.verify()) == []
 
 
 @pytest.mark.parametrize("by", ["backup", "restore"])

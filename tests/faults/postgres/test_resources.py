@@ -18,6 +18,7 @@ from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open, eventually
 from tests.faults.postgres.network import Proxy
+from tests.faults.powerloss.commands import WALLETS, pay
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
@@ -124,6 +125,24 @@ def test_full_disk_allows_reads_and_loses_no_outcome(
     provider.effect(j, after)
     assert not Admin(j).status().is_full
     audit.check(["before", during, after])
+
+
+@pytest.mark.needs("root")
+def test_full_disk_stores_a_command_with_its_key_or_not_at_all(small_disk: Path, open_journal: Open) -> None:
+    j, filler = open_journal(), small_disk / "filler"
+    pay(j, "0")
+    with pytest.raises(OSError, match="No space"):
+        filler.write_bytes(bytes(2**21))
+
+    with pytest.raises(JournalFullError):
+        for count in range(1, 1_000):
+            pay(j, str(count))
+
+    assert len(list(j.read())) == count * len(WALLETS)
+    assert [event.repeated for event in pay(j, str(count - 1))] == [True, True]
+    filler.unlink()
+    assert [event.repeated for event in pay(j, str(count))] == [False, False]
+    assert list(j.verify()) == []
 
 
 def test_outcome_waits_for_a_free_connection(

@@ -1,4 +1,4 @@
-"""Check that a disk image has every acknowledged write, an intent for every request, and no partial transfer.
+"""Check that a disk image has every acknowledged write, an intent for every request, and no partial transfer or command.
 
 Every image is read. Many hold the same rows, so only each distinct pair of rows and deliveries is also verified and
 recovered twice.
@@ -22,6 +22,7 @@ from journal._codec.keys import decode_key
 from journal._format.records import CursorRow, EffectEntry, OperationRecord, StepRecord
 from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
+from tests.faults.powerloss.commands import separated_commands
 from tests.faults.powerloss.expiry import repeated_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.trace import Mark
@@ -180,6 +181,7 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
                 name = json.dumps(committed.effect_key(committed.operation["kind"]))
                 if deliveries[name] != 1 and not (deliveries[name] == 0 and name in uncertain):
                     yield f"{name} was delivered {deliveries[name]} times"
+            yield from separated_commands(j)
         yield from repeated_jobs(copy, finished_jobs)
     except journal.JournalError as error:
         yield f"cannot recover the journal: {type(error).__name__}: {error}"

@@ -26,7 +26,7 @@ class Providers:
         self._lock = threading.Lock()
 
     def intents(self, committed: Committed) -> list[Intent]:
-        return [] if committed.stream in ACCOUNTS else [self.intent(committed)]
+        return [] if committed.stream != STREAM else [self.intent(committed)]
 
     def intent(self, committed: Committed, failure: Exception | None = None) -> Intent:
         """Return the operation's effect. If `failure` is given, the first run raises it."""

@@ -21,6 +21,7 @@ import msgspec
 import journal
 from journal.testing.memory import temporary_directory
 from tests.faults.powerloss.checker import Checker, Expectations
+from tests.faults.powerloss.commands import KEYS
 from tests.faults.powerloss.explore import JOURNAL
 from tests.faults.powerloss.providers import Providers
 from tests.faults.powerloss.trace import MARKS, Mark, mark, read_events, record
@@ -68,6 +69,7 @@ def serve(directory: Path, emit: Callable[..., None]) -> None:
                 service = Service(j, providers, emit, runs_first=False)
                 _attempt(emit, functools.partial(service.append, "first", kind="queryable"))
                 _attempt(emit, functools.partial(service.transfer, "rent"))
+                _attempt(emit, functools.partial(service.pay, KEYS[0]))
                 for kind in KINDS:
                     _attempt(emit, functools.partial(service.work, kind))
                 _attempt(emit, service.quote)

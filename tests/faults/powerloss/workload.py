@@ -1,4 +1,4 @@
-"""The traced workload: appends, effects, recovery, compaction, concurrent callers, a restart, a vacuum and retention.
+"""The traced workload: appends, commands, effects, recovery, compaction, threads, a restart, a vacuum and retention.
 
 Usage: `python -m tests.faults.powerloss.workload DIRECTORY SEED [FAULT]`. Each acknowledgement and request is marked in
 the trace. `FAULT` injects a bug that the checker must detect.
@@ -21,6 +21,7 @@ import lmdb
 
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
+from tests.faults.powerloss.commands import KEYS, pay
 from tests.faults.powerloss.expiry import expire_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.trace import MARKS, mark
@@ -52,6 +53,11 @@ class Service:
         """Append to all accounts in one commit. Each operation is large enough to get a page of its own."""
         for each in self._journal.append_across((account, f"{name}/{account}", "x" * 2_500) for account in ACCOUNTS):
             self._emit("appended", each.op_id, each.sequence, each.position)
+
+    def pay(self, key: str) -> None:
+        """Execute a command. Its events share their ID, under which the checker keeps the last."""
+        *_, last = pay(self._journal, key)
+        self._emit("appended", last.op_id, last.sequence, last.position)
 
     def settle(self, committed: Committed | AlreadyCommitted, failure: Exception | None = None) -> None:
         """Run the operation's effect, unless the operation was already settled and compacted."""
@@ -101,11 +107,14 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         for kind in KINDS:
             service.append(f"one {kind}", f"two {kind}", kind=kind)
         service.transfer("alone")
+        service.pay(KEYS[0])
         service.quote()
         service.recover()
         j.compact(STREAM, rng.randrange(1, j.cursor("recovered") + 1))
 
         def call(name: int) -> None:
+            if name == THREAD_COUNT - 2:
+                service.pay(KEYS[1])
             if name == THREAD_COUNT - 1:
                 service.transfer("concurrent")
             service.work(f"thread {name}", KINDS[name % len(KINDS)])
