@@ -66,6 +66,7 @@ nav:
   - The event journal:
       - Tutorial: event-journal/index.md
       - event-journal/service.md
+      - event-journal/commands.md
       - event-journal/effects.md
       - event-journal/state.md
       - event-journal/read.md

@@ -3,7 +3,7 @@
 import smtplib
 from asyncio import TaskGroup, to_thread
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from email.message import EmailMessage
 from functools import partial
 from os import environ
@@ -15,7 +15,7 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
 from statements import Statements
 
-from journal import App, Committed, IdentityConflictError, Intent, Reducer, SequenceConflictError
+from journal import App, Committed, IdentityConflictError, Intent, Reducer, SequenceConflictError, Transaction
 from journal.contrib import smtp
 
 app = App(environ.get("JOURNAL_URL", "bank.journal"), operation=Event, state=Reducer(Account, evolve, Account))
@@ -101,23 +101,26 @@ async def open_account(customer: Customer) -> dict[str, int]:
     return {"position": opened.position}
 
 
-@api.post("/transfers")
-async def make_transfer(transfer: Transfer) -> dict[str, int]:
+def move_money(tx: Transaction, transfer: Transfer) -> None:
     source = f"account-{transfer.source}"
     target = f"account-{transfer.target}"
-    if source == target or not (await j.load(target)).sequence:
+    if source == target or not tx.load(target).email:
         raise HTTPException(422, "the target must be another open account")
-    for _ in range(10):
-        account = await j.load(source)
-        # If the client is retrying, the money may be gone because its first request succeeded.
-        if account.state.balance < transfer.cents and not await j.find(source, transfer.id):
-            raise HTTPException(402, "insufficient funds")
-        debit = (source, transfer.id, Debited(-transfer.cents, transfer.target, account.state.email))
-        credit = (target, transfer.id, Credited(transfer.cents, transfer.source))
-        with suppress(SequenceConflictError):  # The balance has changed, so check it again.
-            _, credited = await j.append_across([debit, credit], expected={source: account.sequence})
-            return {"position": credited.position}
-    raise HTTPException(503, "the account is busy; send the request again")
+    account = tx.load(source)
+    if account.balance < transfer.cents:
+        raise HTTPException(402, "insufficient funds")
+    tx.append(source, Debited(-transfer.cents, transfer.target, account.email))
+    tx.append(target, Credited(transfer.cents, transfer.source))
+
+
+@api.post("/transfers")
+async def make_transfer(transfer: Transfer) -> dict[str, int]:
+    try:
+        # With authentication, put the user's ID in front of the key.
+        _, credited = await j.execute(move_money, transfer, key=transfer.id)
+    except SequenceConflictError as error:
+        raise HTTPException(503, "the account is busy; send the request again") from error
+    return {"position": credited.position}
 
 
 @api.get("/statements/{name}")

@@ -22,6 +22,7 @@ bank: Any = importlib.import_module("bank")
 app = bank.app
 api = bank.api
 real_append_across = bank.j.append_across
+real_execute = bank.j.execute
 real_apply = bank.statements.apply
 real_receipts = bank.receipts
 real_send_mail = bank.send_mail
@@ -46,6 +47,11 @@ async def append_across(operations: list[Any], **options: Any) -> Any:
         return await real_append_across(operations, **options)
 
 
+async def execute(*arguments: Any, **options: Any) -> Any:
+    with breakpoints("commit"):
+        return await real_execute(*arguments, **options)
+
+
 def apply(events: list[Committed]) -> None:
     with breakpoints("apply"):
         if BUG == "accepts-any-checkpoint":
@@ -63,6 +69,7 @@ def receipts_without_lookup(committed: Committed) -> list[Intent]:
 
 
 bank.j.append_across = append_across
+bank.j.execute = execute
 bank.statements.apply = apply
 bank.send_mail = send_mail
 if BUG == "has-no-lookup":

@@ -48,7 +48,7 @@ def use_bank(client: httpx.Client) -> None:
     assert client.post("/transfers", json=rent | {"id": "more"}).status_code == 402
     assert client.post("/transfers", json=rent | {"cents": 900}).status_code == 409
     assert client.post("/transfers", json=rent | {"source": "bob", "target": "ann"}).status_code == 409
-    assert client.post("/transfers", json=rent | {"target": "eve"}).status_code == 422
+    assert client.post("/transfers", json=rent | {"id": "gift", "target": "eve"}).status_code == 422
 
     statement = {"balance": 500, "lines": [["open", 100], ["rent", 400]]}
     assert client.get("/statements/bob", params=written).json() == statement
