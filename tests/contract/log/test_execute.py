@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -318,3 +318,26 @@ def test_journal_inside_and_transaction_outside_a_command_raise(bank: Journal) -
     execute_runs(bank, kept.append)
     with pytest.raises(RuntimeError, match="has ended"):
         kept[0].append("ann", 1)
+
+
+def with_amount(cents: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    return lambda command: wraps(command)(lambda tx, account: command(tx, account, [cents]))
+
+
+@with_amount(5)
+def give_bonus(tx: Transaction, account: str, amounts: list[int]) -> None:
+    deposit(tx, account, amounts)
+
+
+def test_wrapper_is_a_command_only_if_its_module_declares_it(j: Journal) -> None:
+    assert len(j.execute(give_bonus, "ann", key="bonus")) == 1
+    with pytest.raises(TypeError, match="closure"):
+        j.execute(with_amount(99)(deposit), "ann", key="other")
+
+
+def test_retry_keeps_the_order_of_events_that_an_append_has_stored(open_journal: Open) -> None:
+    j = open_journal(state=BALANCE)
+    j.append_across([("dan", "k", 0), ("eve", "k", 0)])
+
+    for _ in range(2):
+        assert [each.stream for each in j.execute(transfer, "eve", "dan", 0, key="k")] == ["eve", "dan"]

@@ -106,7 +106,7 @@ def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
     def intents(event: Committed) -> Iterator[Intent]:
         yield Intent(event.effect_key("mail"), lambda: sent.append(event.op_id))
 
-    assert j.recover(intents=intents) == last
+    assert j.recover(intents=intents) == int(last)
     assert sent == ["2"]
 
 
