@@ -1,0 +1,187 @@
+"""`Intent.idempotent` and `Intent.permanent`, and the mistakes in intents that a consumer logs."""
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import pytest
+
+from journal import Committed, Intent, Journal, NotPerformed, errors
+from tests.support.stubs import Boom, RecordingLogger, raising
+from tests.support.threads import BackgroundCall
+
+Open = Callable[..., Journal]
+Intents = Callable[[Committed], Iterable[Intent]]
+
+
+class DeclinedError(Exception):
+    pass
+
+
+class Shop:
+    """Charges and ships each order. The card of the order "bad" is declined."""
+
+    def __init__(self, **options: Any) -> None:
+        self.options: dict[str, Any] = {"idempotent": False, "permanent": DeclinedError, **options}
+        self.attempts: list[str] = []
+        self.shipped: list[str] = []
+
+    def charge(self, order: str) -> None:
+        self.attempts.append(order)
+        if order == "bad":
+            raise DeclinedError
+
+    def intents(self, event: Committed) -> list[Intent]:
+        return [
+            Intent(event.effect_key("charge"), lambda: self.charge(event.op_id), **self.options),
+            Intent(event.effect_key("ship"), lambda: self.shipped.append(event.op_id), idempotent=False),
+        ]
+
+
+def order(j: Journal, op_id: str) -> int:
+    return j.append("orders", 1, op_id=op_id).position
+
+
+def mail(run: Callable[[], object] = str, **options: Any) -> Intents:
+    return lambda event: [Intent(event.effect_key("mail"), run, **options)]
+
+
+def lazily(intents: Intents) -> Intents:
+    return lambda event: iter(intents(event))
+
+
+def consume(j: Journal, name: str, intents: Intents, through: int) -> None:
+    BackgroundCall(lambda: j.consume(name, intents=intents, start="beginning"))
+    j.wait_for_cursor(name, through)
+
+
+def test_declined_order_does_not_ship_or_block_its_consumer(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    shop = Shop()
+    order(j, "bad")
+
+    consume(j, "shop", shop.intents, order(j, "good"))
+
+    assert (shop.attempts, shop.shipped) == (["bad", "good"], ["good"])
+    assert not log.named("consumer_failed")
+
+
+@pytest.mark.parametrize("is_lazy", [False, True])
+@pytest.mark.parametrize("concurrency,idempotent", [(1, False), (1, True), (4, False)])
+def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
+    open_journal: Open, is_lazy: bool, concurrency: int, idempotent: bool
+) -> None:
+    shop = Shop(idempotent=idempotent)
+    intents = lazily(shop.intents) if is_lazy else shop.intents
+    with open_journal() as j:
+        order(j, "bad")
+        last = order(j, "good")
+        first = j.recover(intents=intents, concurrency=concurrency)
+        assert j.prune_effects(settled_before=time.time_ns()) == 2
+
+    shop.options = {"idempotent": not idempotent}
+    second = open_journal().recover(intents=intents, concurrency=concurrency)
+
+    assert (first, first.ran, first.passed) == (last, 2, 1)
+    assert (second, second.reused, second.passed) == (last, 2, 1)
+    assert (sorted(shop.attempts), shop.shipped) == (["bad", "good"], ["good"])
+
+
+def test_permanent_failure_of_a_passed_effect_allows_compaction(j: Journal) -> None:
+    position = order(j, "bad")
+    j.recover(intents=Shop().intents, on_unresolved="pass")
+    j.recover(intents=Shop().intents)
+
+    assert j.compact("orders", position) == position
+
+
+def test_decline_that_was_not_recorded_does_not_ship(j: Journal) -> None:
+    shop = Shop(permanent=(), reconcile=raising(NotPerformed("declined")))
+    position = order(j, "bad")
+    assert j.recover(intents=shop.intents).stopped
+
+    shop.options["permanent"] = DeclinedError
+
+    assert j.recover(intents=shop.intents) == position
+    assert (shop.attempts, shop.shipped) == (["bad", "bad"], [])
+
+
+@pytest.mark.parametrize("kind", [errors.RetryAfter, NotPerformed, errors.JournalError])
+def test_error_of_the_library_is_never_permanent(j: Journal, kind: type[Exception]) -> None:
+    order(j, "1")
+
+    assert j.recover(intents=mail(raising(kind("1")), idempotent=True, permanent=Exception)).stopped
+    assert j.recover(intents=mail(idempotent=True)).ran == 1
+
+
+def test_failure_of_a_nested_effect_is_not_permanent(j: Journal) -> None:
+    order(j, "1")
+    intents = mail(lambda: j.run_effect("inner", raising(DeclinedError())), idempotent=False, permanent=DeclinedError)
+
+    assert j.recover(intents=intents).stopped
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("reconcile", [None, lambda _: None])
+def test_idempotent_decides_whether_an_attempt_is_repeated(j: Journal, idempotent: bool, reconcile: object) -> None:
+    order(j, "1")
+    j.recover(intents=mail(raising(Boom()), idempotent=idempotent, reconcile=reconcile))
+
+    settled = j.recover(intents=mail(idempotent=idempotent, reconcile=reconcile))
+
+    assert (settled.ran, settled.uncertain) == ((1, 0) if idempotent else (0, 1))
+
+
+def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinished_one(j: Journal) -> None:
+    order(j, "1")
+    j.recover(intents=mail(idempotent=False))
+    order(j, "2")
+    j.recover(intents=mail(raising(Boom()), idempotent=False))
+
+    settled = j.recover(intents=mail(idempotent=True))
+
+    assert settled.stopped
+    assert (settled.reused, settled.ran, settled.stopped.reason) == (1, 0, "conflict")
+
+
+def test_invalid_option_raises_before_the_effect_starts(j: Journal) -> None:
+    mistakes: list[tuple[dict[str, Any], type[Exception], str]] = [
+        ({"idempotent": "no"}, TypeError, "must be a bool"),
+        ({"idempotent": False, "idempotency_window": 60}, ValueError, "contradicts"),
+        ({"permanent": DeclinedError()}, TypeError, "subclass of Exception"),
+        ({"permanent": (DeclinedError, NotPerformed)}, ValueError, "cannot include NotPerformed"),
+    ]
+    order(j, "1")
+    for options, error, message in mistakes:
+        with pytest.raises(error, match=message):
+            j.recover(intents=mail(**options))
+
+    assert not list(j.effects())
+
+
+@pytest.mark.parametrize("options", [{}, {"idempotent": True}, {"reconcile": str}, {"idempotency_window": 60}])
+def test_only_a_consumer_logs_an_undeclared_intent_once(open_journal: Open, options: dict[str, Any]) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    order(j, "1")
+    j.recover(intents=mail(**options))
+
+    consume(j, "mail", mail(**options), order(j, "2"))
+    j.wait_for_cursor("mail", order(j, "3"))
+
+    assert [line.values["consumer"] for line in log.named("intent_undeclared")] == ([] if options else ["mail"])
+
+
+@pytest.mark.parametrize("is_lazy", [False, True])
+@pytest.mark.parametrize("first,second,expected", [(None, None, ["sms"]), (None, 1, ["sms"]), (1, 1, [])])
+def test_shared_effect_is_logged_once_unless_both_give_a_request(
+    open_journal: Open, is_lazy: bool, first: object, second: object, expected: list[str]
+) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    order(j, "1")
+    last = order(j, "2")
+    consume(j, "mail", mail(request=first), last)
+    intents = mail(raising(Boom()), request=second)
+
+    consume(j, "sms", lazily(intents) if is_lazy else intents, last)
+
+    assert [line.values["consumer"] for line in log.named("effect_shared")] == expected
