@@ -1,0 +1,131 @@
+"""A process without `validate` or `authorize` leaves enqueued events to one that has them."""
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import journal
+from journal.admin import Admin
+from tests.integration.ui.support import mounted
+from tests.support.cli import run
+from tests.support.postgres import connect
+
+pytestmark = pytest.mark.postgres
+
+
+def no_debt(_actor: str, amount: int, _state: None) -> bool:
+    return amount >= 0
+
+
+def enqueue(j: journal.Journal, server: str, *amounts: int) -> None:
+    with connect(server) as connection, connection.transaction():
+        for amount in amounts:
+            j.enqueue(connection, "ann", amount, op_id=str(amount), metadata={"via": "web"})
+
+
+@pytest.mark.parametrize("way", ["wait", "follow", "recover", "consume", "project"])
+@pytest.mark.parametrize("api", ["sync", "async"])
+def test_reader_leaves_events_to_the_service(postgres_url: str, postgres_server: str, way: str, api: str) -> None:
+    done = [0]
+    read: Any = {
+        "wait": lambda j: j.wait(0),
+        "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
+        "recover": lambda j: j.recover(intents=lambda _: []),
+        "consume": lambda j: j.consume("c", intents=lambda _: [], start="beginning"),
+        "project": lambda j: j.project(
+            "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
+        ),
+    }[way]
+    is_endless = way in ("consume", "project")
+    with journal.open(postgres_url, authorize=no_debt) as service:
+        position = service.append("ann", 0, op_id="0").position
+        enqueue(service, postgres_server, 1, -9, 2)
+
+    async def read_async() -> None:
+        async with journal.open_async(postgres_url) as j:
+            task = asyncio.ensure_future(read(j))
+            await (j.wait_for_cursor("c", position, timeout=30) if is_endless else task)
+        await task
+
+    if api == "async":
+        asyncio.run(read_async())
+    else:
+        with ThreadPoolExecutor() as pool, journal.open(postgres_url) as reader:
+            future = pool.submit(read, reader)
+            if is_endless:
+                reader.wait_for_cursor("c", position, timeout=30)
+                reader.close()
+            future.result()
+
+    with journal.open(postgres_url) as reader:
+        assert Admin(reader).status().unchecked == 3
+        enqueue(reader, postgres_server, 3)
+    with journal.open(postgres_url, authorize=no_debt) as service:
+        service.recover(intents=lambda _: [])
+        assert [each.operation for each in service.read()] == [0, 1, 2, 3]
+        assert [(each.operation, each.metadata) for each in service.outbox() if each.reason] == [(-9, {"via": "web"})]
+
+
+def test_idle_service_takes_held_events_in_order(
+    postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._storage.postgres.owners.HEARTBEAT_SECONDS", 0.05)
+    with journal.open(postgres_url) as reader, journal.open(postgres_url, authorize=no_debt):
+        events = reader.follow(after=0)
+        for amounts in (range(300), range(300, 310)):
+            enqueue(reader, postgres_server, -amounts.stop, *amounts)
+            assert [next(events).operation for _ in amounts] == list(amounts)
+
+
+@pytest.mark.parametrize("checks", [{}, {"validate": lambda _event, _state: None}], ids=["none", "another"])
+def test_removed_check_needs_an_operator_until_it_is_replaced(
+    postgres_url: str, postgres_server: str, checks: dict[str, Any]
+) -> None:
+    now = time.time_ns()
+    journal.open(postgres_url, authorize=no_debt).close()
+    with journal.open(postgres_url, clock=lambda: now, **checks) as j:
+        enqueue(j, postgres_server, -1)
+        assert j.wait(0, 0) == 0
+        assert not Admin(j).status().needs_operator
+        now += 300 * 10**9
+        status = Admin(j).status()
+        assert (status.needs_operator, status.unchecked, status.outbox, status.backlog_seconds) == (True, 1, 1, 300)
+        assert j.stats().outbox_waiting == len(j.outbox()) == 1
+        assert list(j.verify()) == []
+        assert "drain(replace_checks=True)" in run("status", postgres_url).output
+        with mounted(j) as client:
+            assert "The outbox holds 1 event" in client.get("").text
+
+        assert j.drain(replace_checks=True) == 1
+        enqueue(j, postgres_server, -2)
+        assert j.wait(1, 0) == 2
+        assert not Admin(j).status().needs_operator
+
+
+def test_only_the_job_of_a_public_stream_waits_for_the_checks(postgres_url: str, postgres_server: str) -> None:
+    with journal.open(postgres_url, authorize=no_debt) as service:
+        enqueue(service, postgres_server, -1)
+    with contextlib.closing(journal.App(postgres_url, wait_timeout=2)) as app:
+
+        @app.handler()
+        def double(number: int) -> int:
+            return 2 * number
+
+        with connect(postgres_server) as connection, connection.transaction():
+            job = double.submit(2, id="a", connection=connection)
+        app.recover()
+        assert job.result() == 4
+        assert Admin(app.journal).status().unchecked == 1
+
+        @app.handler("public")
+        def checked(number: int) -> int:
+            return number
+
+        with connect(postgres_server) as connection, connection.transaction():
+            job = checked.submit(-2, id="b", connection=connection)
+        with pytest.raises(TimeoutError, match="validate or authorize"):
+            job.info()
