@@ -185,3 +185,13 @@ def test_shared_effect_is_logged_once_unless_both_give_a_request(
     consume(j, "sms", lazily(intents) if is_lazy else intents, last)
 
     assert [line.values["consumer"] for line in log.named("effect_shared")] == expected
+
+
+def test_permanent_failure_of_another_consumer_is_logged_as_shared(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    position = order(j, "bad")
+
+    consume(j, "first", Shop().intents, position)
+    consume(j, "second", Shop().intents, position)
+
+    assert log.only("effect_shared").values["consumer"] == "second"
