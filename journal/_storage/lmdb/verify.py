@@ -21,6 +21,7 @@ Read = Callable[..., Any]
 _ROW_TYPES: Final = {
     _store.RESTORED_KEY: records.RestoredRow,
     _store.CURSORS: records.CursorRow,
+    _store.CURSOR_ACTIONS: records.ActionRow,
     _store.SNAPSHOTS: records.SnapshotRow,
     _store.DELETIONS: records.DeletionRow,
 }
