@@ -135,5 +135,7 @@ async def read_statement(name: str, position: int = 0) -> dict[str, object]:
 
 @api.post("/rebuild", status_code=202)
 async def rebuild_statements() -> None:
+    if await j.floor():
+        raise HTTPException(409, "events were compacted, so the statements cannot be rebuilt")
     await to_thread(statements.clear)
     await j.save_cursor("statements", 0)

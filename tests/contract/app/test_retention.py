@@ -38,7 +38,7 @@ from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.mailer import BY
 from tests.support.rows import commit
 from tests.support.stubs import RecordingLogger
-from tests.support.threads import wait_until
+from tests.support.threads import BackgroundCall, wait_until
 
 MONTH = 30 * DAY
 SUM = journal.Reducer(int, lambda total, order: total + order, int)
@@ -528,6 +528,20 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
 
 
 # Operations that are still needed
+
+
+def test_events_are_kept_while_a_read_model_covers_their_stream(shop: Shop) -> None:
+    j, seen = shop.app.journal, [0]
+    j.append_all("orders", [(name, 1) for name in "abc"])
+    shop.handler(start="beginning")
+    BackgroundCall(
+        lambda: j.project("view", apply=lambda page: seen.append(page[-1].position), checkpoint=lambda: seen[-1])
+    )
+    j.wait_for_cursor("view", j.head())
+
+    shop.recover(0, MONTH, 0)
+
+    assert (shop.jobs(), shop.operations()) == ([], ["a", "b", "c"])
 
 
 def test_operation_is_kept_until_a_saved_cursor_passes_it(shop: Shop) -> None:

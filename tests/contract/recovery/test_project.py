@@ -12,7 +12,7 @@ import pytest
 import journal
 from journal import Committed, Journal, Retry
 from journal.errors import InvalidCursorError
-from tests.support.stubs import Boom, RecordingLogger, Stub
+from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 
@@ -41,6 +41,70 @@ def test_read_model_gets_each_event_once_despite_failures_and_can_be_rebuilt(j: 
     j.wait_for_cursor("view", j.head())
 
     assert view == events
+
+
+@pytest.mark.parametrize(
+    "commits, pages", [([100, 100, 100], [200, 100]), ([128, 128, 1], [256, 1]), ([1, 600, 1], [1, 600, 1])]
+)
+def test_pages_are_whole_commits(j: Journal, clock: Clock, commits: list[int], pages: list[int]) -> None:
+    for size in commits:
+        j.append_all(str(clock.advance()), [(str(number), number) for number in range(size)])
+    view = View()
+
+    view.start(j, apply=(apply := Stub(view.extend)))
+    j.wait_for_cursor("view", j.head())
+
+    assert [len(page) for (page,) in apply.calls] == pages
+
+
+@pytest.mark.slow
+@pytest.mark.lmdb
+def test_pages_are_bounded_under_a_frozen_clock(j: Journal) -> None:
+    for stream in range(11):
+        j.append_all(str(stream), [(str(number), number) for number in range(1_000)])
+    view = View()
+
+    view.start(j, apply=(apply := Stub(view.extend)))
+    j.wait_for_cursor("view", j.head())
+
+    assert (len(view), apply.count) == (11_000, 2)
+
+
+@pytest.mark.parametrize("bad", [0, "cannot be decoded"])
+def test_read_model_stops_before_the_commit_that_fails(
+    open_journal: Callable[..., Journal], clock: Clock, bad: object
+) -> None:
+    writer = open_journal()
+    for number, value in enumerate([1, 1, bad, 1]):
+        clock.advance()
+        writer.append_all("s", [(f"debit-{number}", 1), (f"credit-{number}", value)])
+    writer.close()
+    j, view = open_journal(operation=int, logger=(log := RecordingLogger())), View()
+
+    view.start(
+        j,
+        apply=lambda page: view.extend([each for each in page if 1 / each.operation]),
+        retry=Retry(attempts=2, initial=0.001),
+    )
+    wait_until(lambda: log.named("consumer_stuck"))
+
+    assert (j.cursor("view"), len(view)) == (view[-1].position, 4)
+
+
+@pytest.mark.slow
+@pytest.mark.lmdb
+def test_emptied_read_model_that_cannot_be_rebuilt_is_not_current(j: Journal) -> None:
+    first, last = j.append_all("s", [("1", 1), ("2", 2)])
+    view = View()
+    view.start(j)
+    j.wait_for_cursor("view", last.position)
+    j.compact("s", first.position)
+
+    view.clear()
+    wait_until(lambda: j.cursor("view") == 0)
+
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("view", last.position, timeout=0)
 
 
 def test_saved_cursor_moves_back_to_the_checkpoint_before_apply(j: Journal) -> None:

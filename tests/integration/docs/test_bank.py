@@ -6,6 +6,7 @@ from pathlib import Path
 
 import httpx
 
+import journal
 from tests.conftest import ROOT
 from tests.support.postgres import free_port
 
@@ -26,6 +27,7 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
             use_bank(client)
             subjects = (line.strip() for line in process.stderr if line.startswith("Subject"))
             mails = {next(subjects) for _ in range(3)}
+            check_rebuild_is_refused_after_compaction(client, tmp_path)
         finally:
             process.terminate()
             _, shutdown = process.communicate()
@@ -33,6 +35,16 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
     assert mails == {"Subject: Welcome ann", "Subject: Welcome bob", "Subject: Receipt rent"}
     assert shutdown.count("shutdown complete") == 2
     assert "Traceback" not in shutdown
+
+
+def check_rebuild_is_refused_after_compaction(client: httpx.Client, directory: Path) -> None:
+    with journal.open(directory / "bank.journal") as j:
+        j.compact(
+            "account-ann", next(j.read(stream="account-ann")).position, past_cursors=["receipts"], past_state=True
+        )
+
+    assert client.post("/rebuild").status_code == 409
+    assert client.get("/statements/bob").json()["balance"] == 500
 
 
 def use_bank(client: httpx.Client) -> None:
