@@ -1,10 +1,10 @@
-"""Pages of streams and of their events, for the web interface. No read grows with the number of either."""
+"""Pages of streams and of their events, for operators. Only the search for an ID reads every stream."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -42,6 +42,11 @@ def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tup
         yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items() if not epoch.is_private)
 
 
+def count_streams(store: Any) -> int:
+    """Count the public and private streams."""
+    return int(store.count(_store.STREAMS))
+
+
 def event_page(reader: Reader, stream: str, through: int) -> tuple[list[Event], int | None]:
     """Return a stream's last events through a position, newest first, and `through` for the next page, if any."""
     rows: list[Row] = []
@@ -51,17 +56,26 @@ def event_page(reader: Reader, stream: str, through: int) -> tuple[list[Event], 
         rows += reader.read_records([position])
         free_bytes -= len(getattr(rows[-1].record, "payload", b""))
         position = reader.last_operation(stream, position - 1)
-    hidden = _hidden_through(reader, stream)
+    hidden = hidden_through(reader, stream)
     return _events(reader, rows, hidden), position if position > hidden else None
 
 
 def find_event(reader: Reader, stream: str, op_id: str) -> list[Event]:
     """Return a list that has the event with an ID, or is empty."""
     found = reader.get([_store.identity_key(stream, read_epoch(reader, stream).number, op_id)])
-    return _events(reader, [tombstones.operation_of(row) for row in found if row], _hidden_through(reader, stream))
+    return _events(reader, [tombstones.operation_of(row) for row in found if row], hidden_through(reader, stream))
 
 
-def _hidden_through(reader: Reader, stream: str) -> int:
+def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
+    """Yield the stream and position of each event with an ID. There is no index, so each page of streams takes three reads."""
+    rows = islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), streams_max)
+    while names := [row.key[1:].decode() for row in islice(rows, _store.PAGE_RECORDS)]:
+        keys = [_store.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
+        found = zip(names, reader.get(keys), strict=True)
+        yield from ((name, tombstones.operation_of(row).position) for name, row in found if row)
+
+
+def hidden_through(reader: Reader, stream: str) -> int:
     """Return the last position that was reset or compacted. Payloads up to there may still be stored."""
     epoch = read_epoch(reader, stream)
     return max(epoch.start, epoch.last_dropped)

@@ -228,3 +228,25 @@ def test_page_of_an_event_shows_its_escaped_metadata(j: Journal) -> None:
     j.append("orders", 1, op_id="a", metadata={"tenant": "<acme>"})
     with mounted(j) as client:
         assert "&lt;acme&gt;" in client.get("stream?name=orders&id=a").text
+
+
+def test_search_finds_streams_events_consumers_and_positions(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    for number in range(300):
+        j.append(f"account-{number:03}", 1, op_id=f"t{number}")
+    j.run_effect("mail", lambda: None)
+    j.save_cursor("receipts", 1)
+    links = {
+        "account-29": "stream?name=account-299",
+        "t299": "stream?name=account-299&id=t299",
+        "rec": "consumer?name=receipts",
+        "300": "stream?name=account-299&id=t299",
+        "301": "effect?key=%22mail%22",
+    }
+    with mounted(j) as client:
+        for text, link in links.items():
+            assert link in html.unescape(client.get("search", params={"q": text}).text)
+        assert client.get(links["301"]).is_success
+        for text in ("0", "9" * 30, "x" * 600):
+            assert "No results" in client.get("search", params={"q": text}).text
+        monkeypatch.setattr("journal.ui.pages._SEARCHED_STREAMS_MAX", 10)
+        assert "Only the first 10 streams" in client.get("search?q=t299").text

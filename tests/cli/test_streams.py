@@ -1,0 +1,50 @@
+"""Finding streams and events with `journal log` and `journal show`."""
+
+from pathlib import Path
+
+import pytest
+
+import journal
+from tests.support.cli import run, run_json
+
+
+def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        for number in range(6):
+            j.append("bob" if number % 2 else "ann", number, op_id=str(number), metadata={"via": "web"})
+    expected = run_json("log", tmp_path)[2::2]
+    assert run_json("log", tmp_path, "--stream", "ann", "--last", 2) == expected
+    with journal.open(tmp_path) as j:
+        j.compact("ann", through=1)
+    assert run_json("log", tmp_path, "--stream", "ann", "--last", 9) == expected
+    assert run_json("log", tmp_path, "--stream", "ann") == expected
+    assert "no stream has the name" in run("log", tmp_path, "--stream", "eve").output
+    assert "add --stream" in run("log", tmp_path, "--last", 1).output
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_log_follows_one_stream(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    wait, arrivals = journal.Journal.wait, ["ann", "bob"]
+
+    def append_while_waiting(self: journal.Journal, after: int, timeout: float | None = None) -> int:
+        if timeout is None:
+            assert j.append(arrivals.pop(), 0, op_id="new").position == after + 1
+        return wait(self, after, timeout)
+
+    monkeypatch.setattr(journal.Journal, "wait", append_while_waiting)
+    monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)
+    with journal.open(postgres_url) as j:
+        j.append_all("ann", [("a", 1), ("b", 2)])
+        printed = run_json("log", postgres_url, "--stream", "ann", "--last", 1, "--follow", "--limit", 2)
+    assert [each["position"] for each in printed] == [2, 4]
+
+
+def test_show_names_the_stream_of_each_event(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.append("ann", -5, op_id="t1")
+        j.append("bob", 5, op_id="t1")
+    first, second = run("show", tmp_path, "t1").output.splitlines()
+    assert 'stream "ann"' in first
+    assert 'stream "bob"' in second
+    assert "--stream ann --last 20" in run("show", tmp_path, "ann").output
