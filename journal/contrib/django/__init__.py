@@ -45,8 +45,8 @@ def get_app() -> App:
     Under `manage.py test` and pytest-django, the app instead uses a journal in memory that is emptied after each test,
     and runs one job at a time. `App.override` takes precedence over that.
 
-    As Django does for a request, the app closes broken and expired database connections around each job and each lookup
-    that a worker makes.
+    As Django does for a request, the app closes broken and expired database connections around each job, each lookup
+    that a worker makes, and each function that a consumer of `app.journal` calls.
 
     Raises:
         ImproperlyConfigured: The setting is missing, or has a missing or unknown key.

@@ -227,3 +227,25 @@ def test_worker_command_runs_discovered_handlers_until_sigterm() -> None:
         finally:
             worker.terminate()
     assert worker.returncode == 0
+
+
+def test_read_model_continues_after_its_connection_is_lost(postgres_server: str) -> None:
+    configure({"LOCATION": "shop.journal"}, postgres_database(postgres_server))
+    program = """
+import threading
+positions, statements = [0], ["SELECT pg_terminate_backend(pg_backend_pid())"]
+
+def apply(events):
+    with connection.cursor() as cursor:
+        cursor.execute(statements.pop() if statements else "SELECT 1")
+    positions.append(events[-1].position)
+
+errors = []
+app.on_error(lambda error, job: errors.append(type(error).__name__))
+options = dict(apply=apply, checkpoint=lambda: positions[-1], retry=journal.Retry(initial=0.01))
+threading.Thread(target=app.journal.project, args=["view"], kwargs=options, daemon=True).start()
+app.journal.wait_for_cursor("view", app.journal.append("events", 1, op_id="1").position)
+app.close()
+print(*errors)
+"""
+    assert run(program).splitlines()[-1] == "OperationalError"
