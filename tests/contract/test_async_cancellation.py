@@ -37,6 +37,28 @@ async def phases(a: AsyncJournal, key: Any = "k") -> list[str]:
     return [event.phase for event in await a.history(key)]
 
 
+def test_cancelled_end_of_block_still_waits_for_effects_and_closes(path: Path) -> None:
+    async def main() -> None:
+        started, may_end = asyncio.Event(), asyncio.Event()
+
+        async def send() -> str:
+            started.set()
+            await may_end.wait()
+            return "sent"
+
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(None) as timeout, journal.open_async(path) as a:
+                effect = spawn(a.run_effect("k", send))
+                await started.wait()
+                timeout.reschedule(0)
+                asyncio.get_running_loop().call_later(0.01, may_end.set)
+        assert effect.result() == "sent"
+        with pytest.raises(JournalClosedError):
+            await a.head()
+
+    asyncio.run(main())
+
+
 # Owners and waiters
 
 
