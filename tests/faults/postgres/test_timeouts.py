@@ -1,0 +1,37 @@
+"""A caller's timeout ends a call while the database is unreachable."""
+
+import asyncio
+import contextlib
+
+from journal import App
+from tests.faults.postgres.network import Proxy
+from tests.support.stubs import RecordingLogger
+
+
+def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
+    logger = RecordingLogger()
+    app = App(proxy.url, wait_timeout=3600, logger=logger)
+    job = app.handler(name="echo")(lambda number: number).submit(1, id="1")
+
+    async def main() -> None:
+        j = app.journal_async
+        with proxy.refusing():
+            results = await asyncio.gather(
+                j.wait(0, timeout=0),
+                asyncio.to_thread(j.sync.wait, 0, timeout=0),
+                asyncio.wait_for(j.append("s", 1, op_id="abandoned"), 0.5),
+                j.wait_for_cursor("view", 0, timeout=0),
+                asyncio.to_thread(j.sync.wait_for_cursor, "view", 0, timeout=0),
+                job.result_async(timeout=0),
+                asyncio.to_thread(job.result, timeout=0),
+                return_exceptions=True,
+            )
+        assert list(results[:2]) == [0, 0]
+        assert {type(result) for result in results[2:]} == {TimeoutError}
+
+        await j.append("s", 2, op_id="later")
+        stored = [event.op_id async for event in j.read("s")]
+        assert stored == (["abandoned", "later"] if "abandoned" in repr(logger.lines) else ["later"])
+
+    with contextlib.closing(app):
+        asyncio.run(main())
