@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 import journal
+from journal.admin import Admin
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql
 
@@ -59,9 +60,13 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
             sql(url, statement)
     with journal.open(writer) as j:
         assert j.drain() == 2
+        j.save_cursor("mailer", 0)
+        assert Admin(j).move_cursor("mailer", "end", actor="eve", reason="old").events == 2
     assert run("store", "verify", reader).exit_code == 0
     assert "owns the schema" in run("store", "move", writer, tmp_path / "new").output
     assert run("store", "move", owner, tmp_path / "new").exit_code == 0
+    with journal.open(tmp_path / "new") as j:
+        assert [each.action for each in Admin(j).status().cursors[0].actions] == ["move"]
 
 
 def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:

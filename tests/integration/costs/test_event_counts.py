@@ -3,17 +3,20 @@
 import asyncio
 import contextlib
 import inspect
+import queue
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
 from journal._runtime.handle import import_postgres
+from tests.support.threads import BackgroundCall
 
 Call = Callable[..., Any]
 
@@ -184,3 +187,19 @@ def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: C
             j.delete_cursor("receipts")
 
     assert received[1] <= 1.4 * received[0]
+
+
+def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: str, counts: Counter[str]) -> None:
+    events, trips_in_version_0_5 = 500, 516
+    trips: queue.Queue[int] = queue.Queue()
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent("last", lambda: trips.put(counts["trips"]))] if event.sequence == events else receipt(event)
+
+    # The saves of progress depend on the machine's speed.
+    with mock.patch("journal._core.consumers.consume._SAVE_SECONDS", 3600), journal.open(postgres_url) as j:
+        j.append_all("orders", [(str(number), number) for number in range(events)])
+        counts.clear()
+        BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
+
+        assert trips.get(timeout=60) <= 1.02 * trips_in_version_0_5
