@@ -10,7 +10,7 @@ import msgspec
 from starlette.exceptions import HTTPException
 
 import journal
-from journal.admin import Admin, Applied, Preview
+from journal.admin import Admin, Applied, CursorStatus, Preview, Status
 from journal.ui import fields
 from journal.ui.fields import Fields
 from journal.ui.rendering import build_url
@@ -136,6 +136,45 @@ def acknowledge(sent: Submitted) -> str:
     action = sent.choice("acknowledge")
     _require(sent.admin.acknowledge(fields.key(sent.query), **sent.by, expected_position=sent.position))
     return build_url("/effect", {"key": sent.query["key"], "done": action})
+
+
+def find_cursor(status: Status, name: str) -> CursorStatus:
+    """Return the status of a consumer or another saved cursor."""
+    for each in status.cursors:
+        if each.name == name:
+            return each
+    raise HTTPException(404, f"No consumer has the name {name!r}.")
+
+
+def unblock_consumer(sent: Submitted) -> str:
+    """Retry or skip the event at which a consumer has failed."""
+    action = sent.choice("retry", "skip")
+    cursor = find_cursor(sent.admin.status(), fields.required(sent.query, "name"))
+    _require(sent.position == (cursor.position or 0))
+    if action == "retry":
+        _require(sent.admin.retry_consumer(cursor.name, **sent.by))
+    else:
+        sent.admin.skip_event(cursor.name, sent.position, force="force" in sent.form, **sent.by)
+    return build_url("/consumer", {"name": cursor.name, "done": f"{action}-event"})
+
+
+def run_skipped(sent: Submitted) -> str:
+    """Retry a skipped event. The time of the last action on such an event takes the place of a position."""
+    action = sent.choice("run-skipped")
+    cursor = find_cursor(sent.admin.status(), fields.required(sent.query, "name"))
+    _require(all(each.at <= sent.position for each in cursor.skipped))
+    _require(sent.admin.retry_consumer(cursor.name, skipped=fields.decode(sent.form, "event", int), **sent.by))
+    return build_url("/consumer", {"name": cursor.name, "done": action})
+
+
+def move_cursor(sent: Submitted) -> str:
+    """Move or delete a cursor, as it was previewed."""
+    to = fields.decode(sent.query, "to", int) if "to" in sent.query else None
+    action = sent.choice("delete" if to is None else "move")
+    cursor = find_cursor(sent.admin.status(), fields.decode(sent.query, "name", str))
+    _require(sent.position == cursor.cursor)
+    sent.admin.move_cursor(cursor.name, to, force="force" in sent.form, expected_position=sent.position, **sent.by)
+    return build_url("/consumers" if to is None else "/consumer", {"name": cursor.name, "done": action})
 
 
 def pause(sent: Submitted) -> str:

@@ -200,12 +200,14 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
     with journal.open(tmp_path / "journal") as j:
         fill(j)
         j.step("ticket", lambda: 7)
+        j.save_cursor("export", j.head())
         (tmp_path / "log").write_text(
             json.dumps({"event": "step_recorded", "position": j.head(), "key": "ticket", "journal_id": j.journal_id})
         )
         commands: list[tuple[int, list[object]]] = [
             (1, ["status", j.path]),
             (0, ["jobs", j.path]),
+            (0, ["cursor", j.path, "export", "--delete", "--dry-run"]),
             (0, ["store", "stats", j.path]),
             (0, ["store", "stats", j.path, "--streams"]),
             (0, ["log", j.path]),
@@ -226,6 +228,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "demo",
             "ui",
             "worker",
+            "skip",
             "store confirm-restored",
             *need_an_app,
             *need_exclusive_access,

@@ -16,7 +16,20 @@ HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=ale
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "job?handler=fulfil&id=poison"
-ACTION_PATHS = ("job", "jobs", "bulk", "effect", "effects", "duplicate", "pause", "schedule", "restore")
+ACTION_PATHS = (
+    "job",
+    "jobs",
+    "bulk",
+    "effect",
+    "effects",
+    "duplicate",
+    "pause",
+    "schedule",
+    "restore",
+    "consumer",
+    "skipped",
+    "cursor",
+)
 PAGES = {
     "": "lost@example.org",
     "jobs?status=parked&handler=fulfil&id=": "poison",

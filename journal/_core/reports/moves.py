@@ -1,0 +1,39 @@
+"""The text of a cursor's move, which the command line and the web interface share."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from journal._codec.text import format_count, format_time
+from journal.values.admin import CursorMove
+
+
+def parse_position(text: str) -> int:
+    """Parse a position that an operator has typed."""
+    if not text.isdecimal():
+        raise ValueError(f"{text!r} is not a position; use a whole number, such as 42")
+    return int(text)
+
+
+def parse_target(text: str) -> int | Literal["end"]:
+    """Parse a position, or `end`."""
+    return "end" if text == "end" else parse_position(text)
+
+
+def format_move(move: CursorMove) -> str:
+    """Describe what a move or a deletion would do."""
+    events = format_count(move.events, "event")
+    if move.oldest_at is not None:
+        events += f" (since {format_time(move.oldest_at).partition('.')[0]} UTC)"
+    if move.cursor is None:
+        return (
+            f"Deleting the cursor at {move.previous} leaves {events} unhandled. "
+            "If its consumer runs again, it starts as a new one."
+        )
+    if move.cursor >= move.previous:
+        return f"Moving the cursor from {move.previous} to {move.cursor} leaves {events} unhandled."
+    unhandled = f" The consumer may never have handled {move.unhandled:,} of them." if move.unhandled else ""
+    return (
+        f"Moving the cursor from {move.previous} back to {move.cursor} reads {events} again.{unhandled} "
+        "Recorded effects are reused, but an effect that is new or has a new key runs for every event."
+    )

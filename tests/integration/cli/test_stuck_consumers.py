@@ -1,0 +1,162 @@
+"""An operator unblocks consumers with only the commands that `journal status` prints."""
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+import journal
+from journal.contrib.prometheus import JournalCollector
+from tests.support.cli import run, run_json
+from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
+from tests.support.threads import wait_until
+
+HOSTILE = "--force '\" $(id) `id` \\\n\x1b[2J\u202e"
+SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
+
+
+@pytest.fixture(params=["lmdb", "postgres"])
+def receipts(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Receipts:
+    if request.param == "lmdb":
+        return Receipts(tmp_path / "the shop's", HOSTILE)
+    url = request.getfixturevalue("postgres_url")
+    monkeypatch.setenv("PGUSER", urlsplit(url).username or "")  # Printed commands have no credentials.
+    monkeypatch.setenv("PGPASSWORD", urlsplit(url).password or "")
+    return Receipts(url, "Ann's $receipts")
+
+
+def execute(arguments: list[str], exit_code: int, answers: str = "") -> str:
+    """Run a command in another process, because the consumer has the journal open in this one."""
+    result = subprocess.run(
+        [sys.executable, "-m", *arguments], input=answers, capture_output=True, text=True, check=False
+    )
+    output = result.stdout + result.stderr
+    assert result.returncode == exit_code, output
+    assert output.replace("\n", "").isprintable()
+    return output
+
+
+def status(receipts: Receipts, exit_code: int) -> str:
+    return execute(["journal", "status", str(receipts.location)], exit_code)
+
+
+def paste(output: str, command: str, answers: str = "") -> str:
+    line = next(line for line in output.splitlines() if line.startswith(f"    journal {command} "))
+    return execute(shlex.split(line), 0, answers)
+
+
+def metric(j: journal.Journal, name: str, **labels: str) -> float | None:
+    registry = CollectorRegistry()
+    registry.register(JournalCollector(j))
+    return registry.get_sample_value(name, {"path": j.path, "cursor": status_of(j).name, **labels})
+
+
+def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts) -> None:
+    receipts.order("gone", "ann")
+    with receipts.running() as j:
+        wait_until_stuck(j, "failed")
+        assert metric(j, "journal_consumer_stuck", reason="failed") == 1
+        paste(status(receipts, 1), "skip")
+        wait_until_current(j)
+        assert recorded(j) == SHIPPED | {"mail gone": "failed"}
+        assert metric(j, "journal_consumer_stuck", reason="failed") is None
+        assert metric(j, "journal_consumer_skipped_events") == 1
+
+        receipts.refused.clear()
+        paste(status(receipts, 0), "retry")
+        wait_until(lambda: not status_of(j).skipped)
+    assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
+
+
+def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts) -> None:
+    receipts.order(7, "ann")
+    with receipts.running() as j:
+        wait_until_stuck(j, "error")
+        paste(status(receipts, 1), "skip")
+        wait_until_current(j)
+        assert "Event 'order-7'" in status(receipts, 0)
+        assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
+
+
+def test_hung_call_names_its_process_and_is_resolved_after_a_restart(receipts: Receipts) -> None:
+    receipts.order("ann")
+    with receipts.hanging() as pid:
+        output = status(receipts, 1)
+        assert f":{pid}\n" in output
+        assert "    journal skip" not in output
+    with receipts.running() as j:
+        wait_until_stuck(j, "uncertain")
+        assert "later effects" in paste(status(receipts, 1), "resolve", "no\nnot in the mail log\n")
+        paste(status(receipts, 0), "retry")
+        wait_until_current(j)
+        assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
+
+
+def test_abandoned_cursor_is_previewed_and_deleted(receipts: Receipts) -> None:
+    receipts.abandon()
+
+    preview = paste(status(receipts, 1), "cursor")
+    assert "leaves 1 event" in preview
+    status(receipts, 1)
+    paste(preview, "cursor")
+
+    status(receipts, 0)
+    with journal.open(receipts.location) as j:
+        assert not j.cursors()
+        assert recorded(j) == {}
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_resolve_warns_only_if_later_effects_can_run(tmp_path: Path, is_skipped: bool) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order("slow")
+    with receipts.running() as j:
+        wait_until_stuck(j, "uncertain", "unresolved")
+    if is_skipped:
+        assert run("skip", tmp_path, "receipts", 1, "--reason=x").exit_code == 2
+        assert run_json("skip", tmp_path, "receipts", 1, "--reason=x", "--force") == [
+            {"consumer": "receipts", "position": 1}
+        ]
+
+    result = run("resolve", tmp_path, '["orders",1,"order-slow","mail"]', "--uncertain", "--reason=x")
+
+    with receipts.running() as j:
+        wait_until_current(j)
+    assert result.exit_code == 0
+    assert ("later effects" in result.stderr) == ("ship slow" in receipts.done) == (not is_skipped)
+
+
+def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_path: Path) -> None:
+    Receipts(tmp_path).abandon()
+    move = ("cursor", tmp_path, "receipts", "--reason=x")
+    assert run_json(*move, "--to=end")[0]["events"] == 1
+
+    assert "has a new key runs for every event" in run(*move, "--to=0", "--dry-run").stdout
+    assert run(*move, "--to=0").exit_code == 2
+    assert run_json(*move, "--to=0", "--force")[0]["cursor"] == 0
+
+
+@pytest.mark.parametrize(
+    "line, exit_code, message",
+    [
+        ("cursor receipts --reason=x", 2, "exactly one"),
+        ("cursor receipts --delete", 2, "--reason"),
+        ("cursor receipts --to=start --reason=x", 2, "not a position"),
+        ("cursor receipts --delete --at=9 --reason=x", 2, "receipts"),
+        ("retry --consumer=receipts --dry-run", 2, "no option for jobs"),
+        ("retry --consumer=receipts --reason=x", 1, "no failed event"),
+        ("retry 1 --consumer=receipts --reason=x", 1, "no skipped event"),
+    ],
+)
+def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, exit_code: int, message: str) -> None:
+    Receipts(tmp_path).abandon()
+    command, *arguments = line.split()
+
+    result = run(command, tmp_path, *arguments)
+
+    assert (result.exit_code, message in result.stderr) == (exit_code, True), result.output
+    assert run_json("status", tmp_path)[0]["cursors"][0]["actions"] == []

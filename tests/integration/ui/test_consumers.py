@@ -1,0 +1,126 @@
+"""An operator unblocks consumers in the web interface."""
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+import journal
+from journal.admin import Admin
+from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
+from tests.support.threads import wait_until
+
+SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
+
+
+@contextlib.contextmanager
+def stuck_consumer(page: Page, j: journal.Journal) -> Iterator[None]:
+    """Go from the overview to the page of the stuck consumer."""
+    with mounted(j, allow_writes=True) as client:
+        page.goto(str(client.base_url))
+        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="receipts").click()
+        expect(page.locator("#heading .badge")).to_have_text("stuck")
+        yield
+
+
+def submit(page: Page, button: str, confirmation: str) -> None:
+    form = page.locator("form", has=page.get_by_role("button", name=button))
+    form.get_by_label("Reason").fill("ticket 47")
+    form.get_by_role("button").click()
+    expect(page.get_by_role("status")).to_contain_text(confirmation)
+
+
+@pytest.mark.needs("chromium")
+def test_refused_address_is_skipped_and_runs_once_it_is_fixed(page: Page, tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order("gone", "ann")
+    with receipts.running() as j, stuck_consumer(page, j):
+        expect(page.locator("#heading")).to_contain_text("550 no such mailbox")
+        page.get_by_label("Skip the event").check()
+        submit(page, "Apply", "was skipped")
+        expect(page.locator("#history")).to_contain_text("ana: ticket 47")
+        wait_until_current(j)
+        assert recorded(j) == SHIPPED | {"mail gone": "failed"}
+
+        receipts.refused.clear()
+        submit(page, "Run event", "tries the skipped event")
+        wait_until(lambda: not status_of(j).skipped)
+    assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
+
+
+@pytest.mark.needs("chromium")
+def test_event_that_cannot_be_decoded_is_skipped(page: Page, tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order(7, "ann")
+    with receipts.running() as j, stuck_consumer(page, j):
+        page.get_by_label("Skip the event").check()
+        submit(page, "Apply", "was skipped")
+        page.locator("#skipped").get_by_role("link", name="order-7").click()
+        expect(page.locator(".payload")).to_have_text("7")
+        wait_until_current(j)
+        assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
+
+
+@pytest.mark.needs("chromium")
+def test_hung_call_names_its_process_and_is_resolved_after_a_restart(page: Page, tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order("ann")
+    with receipts.hanging() as pid, journal.open(tmp_path) as j, stuck_consumer(page, j):
+        expect(page.locator("#process")).to_contain_text(f":{pid}")
+        expect(page.locator("#actions")).to_be_hidden()
+    with receipts.running() as j, stuck_consumer(page, j):
+        wait_until_stuck(j, "uncertain")
+        consumer_url = page.url
+        page.get_by_role("link", name="mail").click()
+        expect(page.locator("#actions")).to_contain_text("the later effects of its event can run")
+        page.get_by_label("It did not happen").check()
+        submit(page, "Record outcome", "not performed")
+        page.goto(consumer_url)
+        page.get_by_label("Retry now").check()
+        submit(page, "Apply", "tries again")
+        wait_until_current(j)
+        assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
+
+
+@pytest.mark.needs("chromium")
+def test_abandoned_cursor_with_a_hostile_name_is_moved_and_deleted_on_a_phone(page: Page, tmp_path: Path) -> None:
+    Receipts(tmp_path, f"receipts\n{HOSTILE}").abandon()
+    page.set_viewport_size({"width": 360, "height": 740})
+    with journal.open(tmp_path) as j, stuck_consumer(page, j):
+        assert (page.evaluate("document.documentElement.scrollWidth"), page.locator("[data-evil]").count()) == (360, 0)
+        page.get_by_label("Continue after").fill("end")
+        page.get_by_role("button", name="Preview the move").click()
+        expect(page.get_by_role("main")).to_contain_text("leaves 1 event")
+        assert (page.evaluate("document.documentElement.scrollWidth"), page.locator("[data-evil]").count()) == (360, 0)
+        j.append("orders", "bob", op_id="after the preview")
+        submit(page, "Move the cursor", "was moved")
+        assert status_of(j).op_id == "after the preview"
+
+        page.get_by_role("link", name="Delete the cursor").click()
+        submit(page, "Delete the cursor", "was deleted")
+        assert (Admin(j).status().cursors, recorded(j)) == ([], {})
+
+
+def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order("gone", "ann")
+    with receipts.running() as j:
+        wait_until_stuck(j, "failed")
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+
+        def check(url: str, **fields: object) -> None:
+            form = fields | {"reason": "ticket 47"}
+            assert client.post(url, data=form, headers={"Origin": "https://evil.example"}).status_code == 403
+            assert client.post(url, data=fields).status_code == 400
+            assert [client.post(url, data=form).status_code for _ in range(2)] == [303, 409]
+
+        check("consumer?name=receipts", action="skip", position=1)
+        check("skipped?name=receipts", action="run-skipped", event=1, position=status_of(j).skipped[0].at)
+        check('cursor?name="receipts"&to=2', action="move", position=1)
+
+        assert [each.action for each in status_of(j).actions] == ["skip", "retry", "move"]
+        assert "has a new key runs for every event" in client.get('cursor?name="receipts"&to=0').text
+        assert client.get("consumer?name=other").status_code == 404
