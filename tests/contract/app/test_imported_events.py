@@ -48,7 +48,7 @@ def test_handler_gets_no_job(path: Path, count: int, size: int, ordered_by: Any,
         with pytest.raises(JobNotFoundError):
             admin.job("welcome", "0")
         if str(path).startswith("postgres"):
-            assert sql(path, "SELECT id FROM jobs") == [("new",)]
+            assert sql(str(path), "SELECT id FROM jobs") == [("new",)]
         app.recover()
         assert seen == ["Ann"]
 

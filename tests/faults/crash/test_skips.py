@@ -63,14 +63,15 @@ class Service:
     """Two processes that compete for the consumer, one sequential and one concurrent."""
 
     def __init__(self, processes: Processes, location: str, directory: Path) -> None:
-        self._start = partial(processes.start, serve, location, directory)
+        self._start = processes.start
+        self._arguments = location, directory
         self._workers: dict[int, Process[None]] = {}
         self._random = random.Random(0)
         self._restart(1)
         self._restart(4)
 
     def _restart(self, concurrency: int) -> None:
-        self._workers[concurrency] = self._start(concurrency)
+        self._workers[concurrency] = self._start(serve, *self._arguments, concurrency)
         self._workers[concurrency].receive()
 
     @contextlib.contextmanager
