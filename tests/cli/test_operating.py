@@ -86,7 +86,7 @@ def test_answer_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(maile
     assert "sent again" in command("status", 1).stdout
 
     refusal = command(resend, 2).stderr
-    assert "SENT AGAIN" in command('resolve --prefix \'["mail", "bob"]\' --reason r', answers="no\ny\n").stderr
+    assert "SENT AGAIN" in command('resolve --prefix \'["mail", "bob"]\' --reason r', 1, answers="no\ny\n").stderr
     assert "resolved 1 effect" in command("resolve --all --name mail --accepted '\"m\"' --reason r", 1).stdout
     (left,) = mailer.admin.attention()
     assert mailer.admin.resolve_all("mail", [left.record.position], Accepted("m"), **BY).skipped == 1

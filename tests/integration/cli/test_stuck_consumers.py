@@ -3,6 +3,7 @@
 import shlex
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -10,6 +11,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
+from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
@@ -60,7 +62,9 @@ def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts
     with receipts.running() as j:
         wait_until_stuck(j, "failed")
         assert metric(j, "journal_consumer_stuck", reason="failed") == 1
-        paste(status(receipts, 1), "skip")
+        output = status(receipts, 1)
+        assert "may have happened" not in output
+        paste(output, "skip")
         wait_until_current(j)
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
         assert metric(j, "journal_consumer_stuck", reason="failed") is None
@@ -160,3 +164,25 @@ def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, 
 
     assert (result.exit_code, message in result.stderr) == (exit_code, True), result.output
     assert run_json("status", tmp_path)[0]["cursors"][0]["actions"] == []
+
+
+@pytest.mark.parametrize("reason", ["failed", "unresolved", "uncertain"])
+def test_effect_that_may_have_happened_is_skipped_with_force(receipts: Receipts, reason: str) -> None:
+    def send() -> None:
+        raise OSError("550 no such mailbox")
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("mail"), send, idempotent=reason == "failed")]
+
+    with ThreadPoolExecutor() as pool, journal.open(receipts.location) as j:
+        j.append("orders", "gone", op_id="order")
+        retry = journal.Retry(attempts=1, initial=600, maximum=600)
+        pool.submit(j.consume, "mail", intents=intents, start="beginning", retry=retry)
+        wait_until(lambda: j.cursors() and status_of(j).is_stuck)
+        if reason == "uncertain":
+            Admin(j).retry_consumer("mail", actor="ann", reason="try again")
+        wait_until_stuck(j, reason)
+        output = status(receipts, 1)
+        assert "may have happened, so a skip needs --force" in output
+        paste(output, "skip")
+        assert [each.op_id for each in status_of(j).skipped] == ["order"]
