@@ -36,6 +36,13 @@ def check_named_streams(reader: Reader, hooks: Hooks, handlers: Collection[Handl
             )
 
 
+def check_reactions(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec]) -> None:
+    """Raise `ValueError` if a reaction's stream cannot be private. Its copies would be read as events."""
+    if streams := {handler.stream for handler in handlers if handler.on}:
+        for stream in sorted(streams - private_streams(reader, hooks, handlers)):
+            raise ValueError(f"stream {stream!r} has events or another handler; give the reaction another name=")
+
+
 def classify(
     reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow], at: int
 ) -> Iterator[Write]:
