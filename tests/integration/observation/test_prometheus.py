@@ -63,6 +63,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "effects_uncertain": 0,
         "steps": 1,
         "outbox_age_seconds": 0,
+        "outbox_unchecked": 0,
         "needs_operator": 0,
         "jobs_to_retry": 0,
         "effects_passed": 0,
