@@ -18,7 +18,7 @@ def submit(tx: Transaction) -> None:
     tx.append(HANDLERS.pop(), 1)
 
 
-def test_execute_in_a_handler_parks_the_job(site: Site) -> None:
+def test_execute_with_a_key_in_a_handler_parks_the_job(site: Site) -> None:
     app = site.app
 
     @app.handler

@@ -11,12 +11,13 @@ from typing import Any, Final
 
 import pytest
 
-from journal import App, EffectFailedError
+from journal import App, EffectFailedError, Reducer, Refused, Transaction
 from journal.testing import ManualClock
 from tests.support.stubs import Boom, RecordingLogger
 from tests.support.threads import BackgroundCall, start_together
 
 JOBS: Final = 40
+COUNTS: Final = Reducer(lambda: 0, lambda count, _: count + 1, int, prefix="count-")
 
 Call = Callable[[str], Awaitable[object]]
 """Makes one call, given a name that no other call has."""
@@ -25,8 +26,21 @@ Call = Callable[[str], Awaitable[object]]
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def app(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[App]:
     location = tmp_path / "journal" if request.param == "lmdb" else request.getfixturevalue("postgres_url")
-    with contextlib.closing(App(location, clock=ManualClock(), logger=RecordingLogger())) as app:
+    with contextlib.closing(App(location, state=COUNTS, clock=ManualClock(), logger=RecordingLogger())) as app:
         yield app
+
+
+def store(tx: Transaction, name: str, streams: list[str]) -> None:
+    for stream in streams:
+        tx.append(stream, name)
+
+
+def count(tx: Transaction, name: str) -> None:
+    tx.append("count-all", tx.load("count-all"))
+
+
+def refuse(tx: Transaction, name: str) -> None:
+    raise Refused(name)
 
 
 def declare_calls(app: App) -> dict[str, Call]:
@@ -60,6 +74,10 @@ def declare_calls(app: App) -> dict[str, Call]:
         "wait_all": lambda name: app.wait_all_async(name, [inbox], timeout=0),
         "deliver": lambda name: inbox.deliver_async(name, 1),
         "cancel": cancel,
+        "command": lambda name: app.journal_async.execute(store, name, ["names"]),
+        "empty_command": lambda name: app.journal_async.execute(store, name, []),
+        "contended_command": lambda name: app.journal_async.execute(count, name),
+        "refused_command": lambda name: app.journal_async.execute(refuse, name),
     }
     variants: dict[str, dict[str, Any]] = {
         "plain": {},
@@ -97,7 +115,7 @@ def test_random_handlers_get_the_same_results_in_a_replay_while_threads_write(ap
         async def task(number: int, kinds: list[str]) -> None:
             for index, kind in enumerate(kinds):
                 name = f"{kind}-{seed}-{number}-{index}"
-                with contextlib.suppress(EffectFailedError):
+                with contextlib.suppress(EffectFailedError, Refused):
                     await calls[kind](name)
                 results.append((name, await new_id()))
 

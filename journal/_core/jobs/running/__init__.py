@@ -17,6 +17,7 @@ There is one module for each kind of call:
 
     calls        an effect in a job
     step_calls   a step in a job
+    command_calls a command that a handler executes; `refusals` stores the exception that refuses it
     waits        a sleep, or a wait for a message or for other jobs; also `App.patched`
     submissions  a submission, in a job or outside
     actions      a handler's `deliver`, `cancel` or `retry`

@@ -1,0 +1,315 @@
+"""Commands that a handler executes."""
+
+import asyncio
+import contextlib
+import threading
+from dataclasses import dataclass
+from decimal import Decimal
+from types import FunctionType
+from typing import Any
+
+import pytest
+
+from journal import (
+    App,
+    Reducer,
+    Refused,
+    Retry,
+    Transaction,
+)
+from journal.errors import InvalidOperationError, OperationRefusedError
+from journal.values import AlreadyCommitted
+from tests.support.races import Races
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+
+STOCK = Reducer(lambda: 0, lambda total, change: total + change, int, prefix="stock")
+
+
+@dataclass(slots=True)
+class SoldOut(Refused):
+    missing: Decimal
+
+
+class Hook:
+    """Lets a test act while a command is running."""
+
+    @staticmethod
+    def deciding() -> None:
+        pass
+
+
+def change(tx: Transaction, amount: int) -> None:
+    Hook.deciding()
+    if (left := tx.load("stock") + amount) < 0:
+        raise SoldOut(Decimal(-left))
+    if amount:
+        tx.append("stock", amount)
+
+
+def undo(tx: Transaction) -> None:
+    change(tx, -1)
+
+
+def divide(tx: Transaction) -> None:
+    tx.append("stock", 6 // tx.load("stock"))
+
+
+def refuse_with_client(tx: Transaction) -> None:
+    error = Refused()
+    vars(error)["client"] = object()
+    raise error
+
+
+def moved(command: Any) -> Any:
+    copy = FunctionType(command.__code__, command.__globals__)
+    copy.__module__, copy.__annotations__ = "elsewhere", command.__annotations__
+    return copy
+
+
+@pytest.fixture
+def app(site: Site) -> App:
+    return site.deploy(state=STOCK)
+
+
+def stock(app: App) -> list[int]:
+    return [each.operation for each in app.journal.read("stock")]
+
+
+def start(app: App, calls: list[Any], *, is_async: bool = False, **options: Any) -> tuple[Any, list[Any]]:
+    """Run a job that executes some commands and then sleeps. Return it, and a list of the outcomes that it sees."""
+    seen: list[Any] = []
+
+    def work() -> None:
+        for call in calls:
+            try:
+                seen.append(app.journal.execute(*call, actor="ann", metadata={"a": "b"}))
+            except Exception as error:
+                seen.append(error)
+        app.sleep("rest", 60)
+
+    async def work_async() -> None:
+        for call in calls:
+            try:
+                seen.append(await app.journal_async.execute(*call, actor="ann", metadata={"a": "b"}))
+            except Exception as error:
+                seen.append(error)
+        await app.sleep_async("rest", 60)
+
+    job = app.handler(name="work", **options)(work_async if is_async else work).submit(id="1")
+    app.recover()
+    return job, seen
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_replay_gets_the_same_events_and_refusal(site: Site, app: App, is_async: bool) -> None:
+    job, seen = start(app, [(change, 1), (change, 1), (change, 0), (change, -5)], is_async=is_async)
+    first, second = app.journal.read("stock")
+    app.journal.execute(change, 10, key="delivery")
+    app.journal.prune_effects(settled_before=2**62)
+    assert list(app.check()) == []
+    seen.clear()
+    site.run()
+
+    assert seen == [[first], [second], [], SoldOut(Decimal(3))]
+    assert seen[-1].args == (Decimal(3),)
+    assert (first.actor, first.metadata) == ("ann", {"a": "b"})
+    assert (status(job), stock(app)) == (COMPLETED, [1, 1, 10])
+
+
+@pytest.mark.parametrize("hook,error", [("validate", InvalidOperationError), ("authorize", OperationRefusedError)])
+def test_rejection_by_a_hook_is_replayed(site: Site, hook: str, error: type[Exception]) -> None:
+    allowed: list[bool] = []
+    hooks = {"validate": lambda *_: allowed[0], "authorize": lambda *_: bool(allowed)}
+    app = site.deploy(state=STOCK, **{hook: hooks[hook]})
+    job, seen = start(app, [(change, 1)])
+    allowed.append(True)
+    site.run()
+
+    assert [(type(each), each.stream) for each in seen] == [(error, "stock")] * 2
+    assert (status(job), stock(app)) == (COMPLETED, [])
+
+
+def test_uncaught_refusal_is_decided_again_but_not_by_check(site: Site, app: App) -> None:
+    @app.handler
+    def work() -> None:
+        app.journal.execute(change, -1)
+
+    job = work.submit(id="1")
+    site.recover()
+    app.journal.execute(change, 1, key="delivery")
+    assert (list(app.check()), stock(app)) == ([], [1])
+    site.run()
+
+    assert (status(job), stock(app)) == (COMPLETED, [1, -1])
+
+
+def test_other_exception_is_hidden_from_the_handler(site: Site, app: App) -> None:
+    job, seen = start(app, [(divide,)], permanent=ZeroDivisionError, retry=Retry(attempts=2))
+    assert status(job) == ("waiting", "retry")
+    site.run()
+    assert (status(job), seen) == (("parked", "retries-exhausted"), [])
+    assert "journal.Refused" in job.info().error
+
+    app.journal.execute(change, 2, key="delivery")
+    job.retry()
+    site.run()
+    assert (status(job), stock(app)) == (COMPLETED, [2, 3])
+
+
+@pytest.mark.parametrize(
+    "calls,message",
+    [([(refuse_with_client,)], "cannot be stored"), ([(change, 0), (moved(change), 1)], "two commands")],
+)
+def test_call_that_cannot_be_replayed_parks_the_job(app: App, calls: Any, message: str) -> None:
+    job, _ = start(app, calls)
+
+    assert (status(job), stock(app)) == (("parked", "error"), [])
+    assert message in job.info().error
+
+
+@pytest.mark.parametrize(
+    "attribute,expected", [("__module__", COMPLETED), ("__qualname__", ("parked", "code-changed"))]
+)
+def test_refusal_can_be_moved_but_not_renamed(site: Site, app: App, attribute: str, expected: Any) -> None:
+    job, _ = start(app, [(change, -1)])
+    with contextlib.ExitStack() as stack:
+        for cls in Refused.__subclasses__():
+            stack.callback(setattr, cls, attribute, getattr(cls, attribute))
+            setattr(cls, attribute, "other")
+        site.run()
+
+    assert status(job) == expected
+
+
+@pytest.mark.parametrize(
+    "replayed,expected",
+    [([(moved(change), 1)], COMPLETED), ([(change, 2)], DIVERGED), ([(undo,)], DIVERGED), ([], DIVERGED)],
+)
+def test_replay_must_reach_the_same_command(site: Site, app: App, replayed: Any, expected: Any) -> None:
+    calls = [(change, 1)]
+    job, _ = start(app, calls)
+    calls[:] = replayed
+    site.run()
+
+    assert (status(job), stock(app)) == (expected, [1])
+
+
+def test_reset_does_not_change_a_replay(site: Site, app: App) -> None:
+    job, seen = start(app, [(change, 1)])
+    app.journal.reset("stock")
+    site.run()
+
+    assert (status(job), stock(app), seen[1]) == (COMPLETED, [], seen[0])
+
+
+@pytest.mark.parametrize("removal", ["compact", "erase"])
+def test_removed_event_parks_the_job_until_that_is_accepted(site: Site, app: App, removal: str) -> None:
+    job, seen = start(app, [(change, 1)])
+    if removal == "compact":
+        app.journal.compact("stock", seen[0][0].position)
+    else:
+        site.admin.erase_stream("stock", **BY)
+    assert "diverged" in [each.kind for each in app.check()]
+    site.run()
+    job.retry()
+    site.run()
+    assert (status(job), len(seen)) == (DIVERGED, 1)
+
+    job.retry(accept_changes=True)
+    site.run()
+    assert (status(job), type(seen[1][0]), app.journal.sequence("stock")) == (COMPLETED, AlreadyCommitted, 1)
+
+
+def test_erasing_a_job_removes_its_refusal_and_keeps_its_events(site: Site, app: App) -> None:
+    start(app, [(change, 1), (change, -2)])
+    site.run()
+    assert "SoldOut" in repr(site.admin.job("work", "1"))
+    site.admin.erase("work", "1", **BY)
+
+    assert "SoldOut" not in repr(site.admin.job("work", "1"))
+    assert stock(app) == [1]
+
+
+def test_job_with_a_forgotten_id_stores_new_events(site: Site) -> None:
+    app = site.deploy(state=STOCK, retention=60, forget_after=86_400)
+
+    @app.handler
+    def work() -> None:
+        app.journal.execute(change, 1)
+
+    for _ in range(3):
+        work.submit(id="1")
+        for days in (0, 2, 2):
+            site.recover(after=days * 86_400)
+
+    assert stock(app) == [1, 1, 1]
+
+
+def test_job_that_is_cancelled_during_a_command_stores_nothing(site: Site, app: App, races: Races) -> None:
+    races.before(Hook, "deciding", lambda: site.admin.cancel("work", "1", **BY))
+    job, seen = start(app, [(change, 1)])
+
+    assert (job.info().status, seen, stock(app)) == ("cancelled", [], [])
+
+
+def test_cleanup_runs_a_listed_command_but_a_suspension_does_not(site: Site, app: App) -> None:
+    @app.handler(cleanup=[undo])
+    def work() -> None:
+        app.journal.execute(change, 1)
+        try:
+            app.sleep("rest", 60)
+        finally:
+            app.journal.execute(undo)
+
+    job = work.submit(id="1")
+    site.recover()
+    assert stock(app) == [1]
+    job.cancel()
+    site.recover()
+
+    assert (job.info().status, stock(app)) == ("cancelled", [1, -1])
+
+
+def test_missing_await_parks_the_job(site: Site, app: App) -> None:
+    @app.handler
+    async def work() -> None:
+        _ = app.journal_async.execute(change, 1)
+
+    job = work.submit(id="1")
+    site.recover()
+
+    assert (status(job), stock(app)) == (("parked", "error"), [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["await", "gather", "thread"])
+def test_retry_after_a_timeout_stores_the_events_once(site: Site, app: App, races: Races, form: str) -> None:
+    calls: Any = {
+        "await": lambda: app.journal_async.execute(change, 1),
+        "gather": lambda: asyncio.gather(app.journal_async.execute(change, 1)),
+        "thread": lambda: asyncio.to_thread(app.journal.execute, change, 1),
+    }
+    timeouts: list[Any] = []
+
+    def expire() -> None:
+        loop, timeout = timeouts[0]
+        has_expired = threading.Event()
+        loop.call_soon_threadsafe(timeout.reschedule, 0)
+        loop.call_soon_threadsafe(loop.call_soon, has_expired.set)
+        has_expired.wait()
+
+    @app.handler
+    async def work() -> None:
+        try:
+            async with asyncio.timeout(30) as timeout:
+                timeouts.append((asyncio.get_running_loop(), timeout))
+                await calls[form]()
+        except TimeoutError:
+            await calls[form]()
+        await app.sleep_async("rest", 60)
+
+    races.before(Hook, "deciding", expire)
+    job = work.submit(id="1")
+    site.run()
+
+    assert (status(job), stock(app)) == (COMPLETED, [1])
