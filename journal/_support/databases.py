@@ -1,4 +1,4 @@
-"""One interface to the transactions of each database library that `journal.contrib.sql` supports.
+"""One interface to the transactions of each supported database library.
 
 None of the libraries is imported here, because an application has only some of them.
 """
