@@ -34,7 +34,10 @@ class Database(Protocol):
         """Run a block in a savepoint, or in a new transaction if none is in progress."""
 
     def execute(self, statement: str, **parameters: object) -> Rows:
-        """Run a statement with parameters of the form `:name` inside `atomic`, and return its rows."""
+        """Run a statement with parameters of the form `:name` inside `atomic`, and return its rows.
+
+        Without parameters, the statement is sent as it is.
+        """
 
     def in_transaction(self) -> bool:
         """Return whether `atomic` would leave the commit to a transaction that is already in progress."""
@@ -95,7 +98,7 @@ class _Psycopg(_PsycopgBase):
     def execute(self, statement: str, **parameters: object) -> Rows:
         psycopg = sys.modules["psycopg"]
         with psycopg.Cursor(self._connection, row_factory=psycopg.rows.tuple_row) as cursor:
-            cursor.execute(_percent_style(statement), parameters, prepare=False)
+            cursor.execute(*_percent_style(statement, parameters), prepare=False)
             return cursor.fetchall() if cursor.description else []
 
 
@@ -103,7 +106,7 @@ class _AsyncPsycopg(_PsycopgBase):
     async def execute(self, statement: str, **parameters: object) -> Rows:
         psycopg = sys.modules["psycopg"]
         async with psycopg.AsyncCursor(self._connection, row_factory=psycopg.rows.tuple_row) as cursor:
-            await cursor.execute(_percent_style(statement), parameters, prepare=False)
+            await cursor.execute(*_percent_style(statement, parameters), prepare=False)
             return await cursor.fetchall() if cursor.description else []
 
 
@@ -162,7 +165,10 @@ class _SqlAlchemy:
             raise mark_misuse(ValueError("the session has several databases in binds=; pass a session with only one"))
 
     def execute(self, statement: str, **parameters: object) -> Rows:
-        result = self._connection().execute(sys.modules["sqlalchemy"].text(statement), parameters)
+        if parameters:
+            result = self._connection().execute(sys.modules["sqlalchemy"].text(statement), parameters)
+        else:
+            result = self._connection().exec_driver_sql(statement, execution_options={"no_parameters": True})
         return result.all() if result.returns_rows else []
 
     def in_transaction(self) -> bool:
@@ -211,7 +217,7 @@ class _Django:
 
     def execute(self, statement: str, **parameters: object) -> Rows:
         with self._connection.cursor() as cursor:
-            cursor.execute(_percent_style(statement), parameters or None)
+            cursor.execute(*_percent_style(statement, parameters))
             return cursor.fetchall() if cursor.description else []
 
     def in_transaction(self) -> bool:
@@ -221,8 +227,8 @@ class _Django:
         return not getattr(self._connection.atomic_blocks[-1], "_from_testcase", False)
 
 
-def _percent_style(statement: str) -> str:
-    return re.sub(r":(\w+)", r"%(\1)s", statement)
+def _percent_style(statement: str, parameters: dict[str, object]) -> tuple[str, dict[str, object] | None]:
+    return (re.sub(r":(\w+)", r"%(\1)s", statement), parameters) if parameters else (statement, None)
 
 
 def _check_vendor(vendor: str) -> str:

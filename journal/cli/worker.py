@@ -1,4 +1,4 @@
-"""`journal worker` and `journal check`: the commands that import an application."""
+"""`journal worker`, `check` and `rebuild`: the commands that import an application."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import typer
 
 from journal import App
 from journal._core.reports.causes import mask_varying
+from journal.app.read_models.model import ReadModel
 from journal.app.worker.process import stop_signals
 from journal.cli.common import (
     AsJson,
@@ -33,7 +34,7 @@ def worker(
     *,
     handlers: Annotated[
         list[str] | None,
-        typer.Option("--handler", metavar="NAME", help="Run only this handler's jobs. May be repeated."),
+        typer.Option("--handler", metavar="NAME", help="Run only this handler or read model. May be repeated."),
     ] = None,
     concurrency: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="Run N jobs at once, instead of the app's number.")
@@ -43,7 +44,7 @@ def worker(
     ] = 30,
     as_json: AsJson = False,
 ) -> None:
-    """Run an application's jobs until SIGINT or SIGTERM.
+    """Run an application's jobs and read models until SIGINT or SIGTERM.
 
     A second signal exits without waiting for running effects.
     """
@@ -91,6 +92,25 @@ def check(
     elif findings:
         _print_findings(findings)
     conclude(bool(findings), "no problems found", as_json)
+
+
+def rebuild(
+    target: AppName,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The read model.")],
+    *,
+    as_json: AsJson = False,
+) -> None:
+    """Empty a read model's tables, and apply all events again.
+
+    Until it ends, queries see only part of the data. Workers can keep running, and finish an interrupted rebuild.
+    If events were compacted, it fails before it deletes anything.
+    """
+    opener = import_app(target)._opener  # noqa: SLF001 - private to users
+    if name not in opener.registry.read_models:
+        fail(f"{target} has no read model named {name!r}; it has {sorted(opener.registry.read_models) or 'none'}")
+    with handle_errors(TypeError), progress(f"rebuilding {name}", hidden=as_json) as on_progress:
+        ReadModel(opener, name)._rebuild(on_progress)  # noqa: SLF001 - `rebuild` reports no progress
+    print_report(f"rebuilt read model {name!r}", as_json, event="rebuilt", name=name)
 
 
 def _print_findings(findings: list[Finding]) -> None:

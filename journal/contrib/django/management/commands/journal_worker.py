@@ -19,7 +19,7 @@ class Command(BaseCommand):
         """Declare the command-line options of `manage.py journal_worker`."""
         parser.add_argument("--once", action="store_true", help="Exit when no work is due.")
         parser.add_argument(
-            "--handler", action="append", metavar="NAME", help="Run only this handler's jobs. May be repeated."
+            "--handler", action="append", metavar="NAME", help="Run only this handler or read model. May be repeated."
         )
         parser.add_argument("--concurrency", type=int, metavar="N", help="Run N jobs at once.")
         parser.add_argument(
