@@ -105,6 +105,37 @@ class Payments(TestCase):
 Payments.setUpClass()
 Payments("test").debug()
 """
+READ_MODEL = """
+import signal, threading
+from django.core.management import call_command
+from shop.models import Order
+with connection.schema_editor() as editor:
+    editor.create_model(Order)
+Order.objects.create(name="stale")
+outages = [lambda db: db.connection.close()]
+
+@app.read_model(lambda: connection, reset=[Order], retry=journal.Retry(initial=0.01))
+def orders(db, event):
+    if event.operation == "bob" and outages:
+        outages.pop()(db)
+    Order.objects.create(name=event.operation)
+
+def wait_and_stop():
+    try:
+        orders.wait()
+    finally:
+        os.kill(os.getpid(), signal.SIGTERM)
+
+app.journal.append_all("names", [("1", "ann"), ("2", "bob")])
+threading.Thread(target=wait_and_stop).start()
+call_command("journal_worker")
+
+from django.test.utils import setup_test_environment
+setup_test_environment()
+with contextlib.suppress(ValueError):
+    orders.rebuild()
+print(*Order.objects.values_list("name", flat=True))
+"""
 CONNECTIONS = """
 fulfil.submit(1, id="1")
 app.recover()
@@ -205,6 +236,22 @@ def test_sql_once_on_postgres(postgres_server: str, postgres_url: str) -> None:
     postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
 
     assert run(ONCE).splitlines() == ["[(1,), (2,)] failed", "1"]
+
+
+@needs_signals
+def test_worker_command_runs_a_read_model_on_sqlite() -> None:
+    django_project.write({"shop/models.py": MODELS})
+    assert run(READ_MODEL).splitlines()[-1] == "ann bob"
+
+
+@needs_signals
+def test_worker_command_runs_a_read_model_on_postgres(postgres_server: str, postgres_url: str) -> None:
+    database, schema = postgres_database(postgres_server), postgres_url.rpartition("=")[2]
+    database["OPTIONS"]["options"] = f"-c search_path={schema}"
+    configure({"LOCATION": "shop.journal"}, {**database, "CONN_MAX_AGE": None})
+    postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
+    django_project.write({"shop/models.py": MODELS})
+    assert run(READ_MODEL).splitlines()[-1] == "ann bob"
 
 
 def test_connections_close_after_jobs_and_lookups_except_in_a_transaction() -> None:
