@@ -1,19 +1,30 @@
 import contextlib
 import sqlite3
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from journal import App, Committed
-from journal.app.read_models.model import ReadModel
+from journal import App, Committed, Retry, Transaction
+from journal.admin import Admin
+from journal.app.read_models import ReadModel
+from journal.errors import CompactedCursorError, InvalidCursorError
+from tests.support.threads import wait_until
 
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
 
 
 def insert(db: sqlite3.Connection, event: Committed) -> None:
     db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
+
+
+@dataclass
+class Sold:
+    cents: int
 
 
 class Shop:
@@ -55,3 +66,260 @@ def test_recover_and_workers_apply_each_event_once(shop: Shop) -> None:
         assert shop.rows() == [1, 2, 3, 4]
         sales.rebuild()
     assert shop.rows() == [1, 2, 3, 4]
+
+
+def test_worker_leaves_out_a_read_model_that_is_not_listed(shop: Shop) -> None:
+    sales = shop.deploy()
+    with shop.app.worker(handlers=[]), pytest.raises(TimeoutError, match="check that a worker"):
+        sales.wait(shop.sell(1), timeout=0.05)
+
+
+def test_recover_runs_jobs_although_a_read_model_fails(shop: Shop) -> None:
+    shop.deploy(lambda db, event: (insert(db, event), 1 / event.operation))
+    shop.app.recover()
+    job = shop.app.handler(name="job")(lambda: 7).submit(id="1")
+    shop.app.journal.append_all("till", [("first half", 1), ("second half", 0)])
+    with pytest.raises(ZeroDivisionError):
+        shop.app.recover()
+    assert (job.result(), shop.rows()) == (7, [])
+
+
+def test_failure_is_reported_at_its_event(shop: Shop) -> None:
+    sales = shop.deploy(lambda db, event: (insert(db, event), 1 / event.operation), retry=Retry(initial=0.01))
+    errors: list[BaseException] = []
+    shop.app.on_error(lambda error, job: errors.append(error))
+    shop.sell(2, 1, 0, 3)
+    admin = Admin(shop.app.journal)
+    with shop.app.worker():
+        wait_until(lambda: len(errors) > 2)
+        (status,) = admin.status().cursors
+        with pytest.raises(ValueError, match="is running"):
+            admin.move_cursor("sales", None, actor="eve", reason="unused")
+    assert (status.kind, status.op_id, status.is_running, shop.rows()) == ("read_model", "sale-0", True, [2, 1])
+    assert "journal rebuild" in str(status.advice)
+    assert "sale-0" in errors[0].__notes__[-1]
+    with pytest.raises(TimeoutError, match=r"ZeroDivisionError.*sale-0"):
+        sales.wait(timeout=0)
+    with pytest.raises(ValueError, match="is a read model"):
+        admin.move_cursor("sales", "end", actor="eve", reason="stuck")
+
+
+def test_operator_can_end_the_delay(shop: Shop) -> None:
+    divisors = [1, 0]
+    sales = shop.deploy(lambda db, event: 1 / divisors.pop(), retry=Retry(initial=3600, maximum=3600))
+    shop.sell(1)
+    admin = Admin(shop.app.journal)
+    with shop.app.worker():
+        wait_until(lambda: any(each.error for each in admin.status().cursors))
+        assert admin.retry_consumer("sales", actor="eve", reason="fixed")
+        sales.wait()
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_function_that_commits_stops_until_a_rebuild(shop: Shop, goes_on: bool) -> None:
+    shop.deploy().rebuild()
+    shop.deploy(lambda db, event: (insert(db, event), db.commit(), goes_on and db.execute("BEGIN")))
+    shop.sell(1)
+    with pytest.raises(Exception, match=r"must.not.commit"):
+        shop.app.recover()
+    sales = shop.deploy()
+    with pytest.raises(ValueError, match="function committed"):
+        shop.app.recover()
+    sales.rebuild()
+    assert shop.rows() == [1]
+
+
+def test_higher_version_rebuilds_and_lower_one_is_refused(shop: Shop) -> None:
+    shop.sell(1)
+    shop.deploy(lambda db, event: None).rebuild()
+    shop.deploy(version=2)
+    assert list(shop.app.check()) == []
+    shop.app.recover()
+    shop.sell(2)
+    shop.deploy()
+    assert [each.table for each in shop.app.check()] == ["read_models"]
+    with pytest.raises(ValueError, match="version 2"):
+        shop.app.recover()
+    assert shop.rows() == [1]
+
+
+@pytest.mark.slow
+def test_lower_version_leaves_the_tables_to_a_live_worker(empty_postgres_journal: str, tmp_path: Path) -> None:
+    old, new = (Shop(empty_postgres_journal, tmp_path / "db") for _ in range(2))
+    old.deploy(lambda db, event: 1 / 0)
+    sales = new.deploy(version=2)
+    with contextlib.closing(old.app), contextlib.closing(new.app), new.app.worker():
+        sales.wait()
+        old.sell(1)
+        old.app.recover()
+        sales.wait()
+        assert len(list(old.app.check())) == 1
+    assert new.rows() == [1]
+
+
+def test_rebuild_after_a_compaction_deletes_nothing(shop: Shop) -> None:
+    shop.sell(1, 2)
+    shop.deploy().rebuild()
+    shop.app.journal.compact("till", 1)
+    sales = shop.deploy(version=2)
+    assert "Compacted" in next(shop.app.check()).problem
+    for start in (sales.rebuild, shop.app.recover):
+        with pytest.raises(CompactedCursorError):
+            start()
+    assert shop.rows() == [1, 2]
+
+
+def test_checkpoint_that_a_restore_lost_stops_until_a_rebuild(shop: Shop, tmp_path: Path) -> None:
+    shop.sell(1)
+    shop.app.journal.backup(tmp_path / "backup")
+    lost = shop.sell(2)
+    shop.deploy().rebuild()
+    shop.location = tmp_path / "backup"
+    sales = shop.deploy(version=2)
+    shop.sell(3)
+    with pytest.raises(ValueError, match="restore has lost"):
+        shop.app.recover()
+    assert (shop.rows(), Admin(shop.app.journal).status().cursors[0].is_stuck) == ([1, 2], True)
+    sales.rebuild()
+    assert shop.rows() == [1, 3]
+    with pytest.raises(InvalidCursorError):
+        sales.wait(lost)
+
+
+@pytest.mark.slow
+def test_restore_that_loses_only_jobs_needs_no_rebuild(shop: Shop, tmp_path: Path) -> None:
+    sales = shop.deploy()
+    shop.sell(1)
+    sales.rebuild()
+    shop.app.journal.backup(tmp_path / "backup")
+    job = shop.app.handler(name="job")(lambda: None)
+    shop.app.journal.append_across([(job, str(number), None) for number in range(1100)])
+    with shop.app.worker(handlers=[sales]):
+        wait_until(lambda: Admin(shop.app.journal).status().cursors[0].cursor > 1000)
+    shop.location = tmp_path / "backup"
+    shop.deploy()
+    shop.sell(2)
+    shop.app.recover()
+    assert shop.rows() == [1, 2]
+
+
+def test_tables_of_another_journal_are_refused_until_a_rebuild(shop: Shop) -> None:
+    shop.sell(1)
+    shop.deploy().rebuild()
+    shop.location = ":memory:"
+    sales = shop.deploy()
+    shop.sell(2)
+    with pytest.raises(ValueError, match="another journal"):
+        shop.app.recover()
+    sales.rebuild()
+    assert shop.rows() == [2]
+
+
+def test_override_never_empties_real_tables(shop: Shop, tmp_path: Path) -> None:
+    sales = shop.deploy()
+    shop.sell(1)
+    shop.app.recover()
+    with shop.app.override(":memory:"):
+        with pytest.raises(ValueError, match="real journal"):
+            sales.rebuild()
+        assert shop.rows() == [1]
+        shop.database = tmp_path / "test.db"
+        with pytest.raises(ValueError, match="in a test"):
+            shop.app.recover()
+        sales.rebuild()
+        shop.sell(2)
+        shop.app.recover()
+    assert shop.rows() == [2]
+
+
+def test_rename_and_its_rollback_count_no_event_twice(shop: Shop) -> None:
+    shop.deploy().rebuild()
+    shop.sell(1)
+    shop.deploy(name="turnover")
+    with pytest.raises(ValueError, match="undeclared read model 'sales'"):
+        shop.app.recover()
+    shop.app.journal.delete_cursor("sales")
+    shop.app.recover()
+    shop.deploy()
+    shop.app.journal.delete_cursor("turnover")
+    with pytest.raises(ValueError, match="another name replaced it"):
+        shop.app.recover()
+    assert shop.rows() == [1]
+
+
+def test_read_model_and_consumer_never_share_a_cursor(shop: Shop) -> None:
+    shop.deploy()
+    shop.sell(1)
+    shop.app.journal.save_cursor("sales", 0)
+    with pytest.raises(ValueError, match="another consumer"):
+        shop.app.recover()
+    (status,) = Admin(shop.app.journal).status().cursors
+    assert (status.cursor, status.error) == (0, None)
+    shop.app.journal.delete_cursor("sales")
+    shop.app.recover()
+    with pytest.raises(ValueError, match="belongs to a read model"):
+        shop.app.journal.consume("sales", intents=lambda event: [], start="end")
+
+
+def test_replaced_database_is_not_taken_for_current(shop: Shop) -> None:
+    sales = shop.deploy()
+    shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(300)])
+    shop.sell(300)
+    sales.rebuild()
+    assert len(shop.rows()) == 301
+    shop.database.unlink()
+    with pytest.raises(TimeoutError):
+        sales.wait(timeout=0)
+    shop.app.recover()
+    assert shop.rows() == list(range(301))
+
+
+def test_stopping_waits_for_the_current_page(shop: Shop) -> None:
+    has_entered, may_end = threading.Event(), threading.Event()
+    shop.deploy(lambda db, event: (has_entered.set(), may_end.wait(), insert(db, event)))
+    shop.sell(1)
+    admin = Admin(shop.app.journal)
+
+    def release_once_stopping() -> None:
+        wait_until(lambda: not admin.status().cursors[0].is_running)
+        may_end.set()
+
+    with ThreadPoolExecutor() as pool:
+        with shop.app.worker():
+            has_entered.wait()
+            pool.submit(release_once_stopping)
+        assert shop.rows() == [1]
+
+
+@pytest.mark.parametrize(
+    "options, error",
+    [
+        ({"reset": "DELETE FROM sales"}, TypeError),
+        ({"reset": [1]}, TypeError),
+        ({"reset": []}, ValueError),
+        ({"version": 0}, ValueError),
+        ({"name": "on/pay"}, ValueError),
+    ],
+)
+def test_invalid_declaration_is_refused(options: dict[str, Any], error: type[Exception]) -> None:
+    with pytest.raises(error):
+        App(":memory:").read_model(lambda: None, **{"reset": RESET, **options})(insert)
+
+
+def test_recover_applies_the_events_of_a_chain_of_reactions(shop: Shop) -> None:
+    shop.app = app = App(shop.location, operation=Sold)
+    app.read_model(shop.connect, reset=RESET, name="sales")(
+        lambda db, event: db.execute("INSERT INTO sales VALUES (?)", (event.operation.cents,))
+    )
+
+    def sell(tx: Transaction, cents: int) -> None:
+        tx.append("till", Sold(cents))
+
+    @app.handler(on=Sold)
+    def sell_more(event: Committed[Sold]) -> None:
+        if event.operation.cents < 3:
+            app.journal.execute(sell, event.operation.cents + 1)
+
+    app.journal.execute(sell, 1, key="first")
+    app.recover()
+    assert shop.rows() == [1, 2, 3]

@@ -4,6 +4,7 @@ import re
 
 import journal
 import journal.admin
+import journal.app.read_models
 import journal.contrib.django
 import journal.contrib.http
 import journal.contrib.langgraph
@@ -68,6 +69,7 @@ METHODS = {
 MODULES = (
     journal,
     journal.admin,
+    journal.app.read_models,
     journal.testing,
     journal.contrib.django,
     journal.contrib.http,

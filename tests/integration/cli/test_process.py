@@ -228,6 +228,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "demo",
             "ui",
             "worker",
+            "rebuild",
             "skip",
             "store confirm-restored",
             *need_an_app,

@@ -5,6 +5,7 @@
     topics       wakes the jobs that wait for something that no commit announces
     deployments  applies changed or removed limits and effects to the jobs that wait for them
     lookups      finds the effects that a worker has to look up or resend
+    read_models  decides where a read model continues, and moves its cursor
 
 A duty is a generator that handles a bounded batch. It runs under `states.sweep`, so the worker sees what it has written.
 To add one, add a module here, and a line to `Services.listing` in `journal.app.worker.services`. That list shows

@@ -1,0 +1,193 @@
+"""Read models through each database library. Django's tests are in `test_django.py`."""
+
+import asyncio
+import contextlib
+import sqlite3
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+from sqlalchemy import NullPool, create_engine, insert, select
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, sessionmaker
+
+from journal import App, Committed, Retry
+from tests.support import postgres
+from tests.support.platforms import needs_signals
+from tests.support.threads import wait_until
+
+STATEMENTS = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents INTEGER, note TEXT DEFAULT '5% :off')"]
+QUICK = Retry(initial=0.01)
+PROGRAM = """
+import sqlite3, journal
+
+app = journal.App("shop.journal")
+
+@app.read_model(lambda: sqlite3.connect("db"), reset=["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"])
+def sales(db, event):
+    db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
+"""
+
+
+class Model(DeclarativeBase):
+    pass
+
+
+class Sale(Model):
+    __tablename__ = "sales"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    cents: Mapped[int]
+
+
+class Database:
+    def __init__(self, url: str, **options: Any) -> None:
+        self.engine = create_engine(url, connect_args=options, poolclass=NullPool)
+        self.async_engine = create_async_engine(
+            url.replace("sqlite:", "sqlite+aiosqlite:"), connect_args=options, poolclass=NullPool
+        )
+        self.options = options
+
+    def rows(self) -> list[int]:
+        with self.engine.connect() as db:
+            return sorted(db.scalars(select(Sale.cents)))
+
+
+@pytest.fixture
+def app() -> Iterator[App]:
+    with contextlib.closing(App(":memory:")) as app:
+        yield app
+
+
+@pytest.fixture
+def on_sqlite(tmp_path: Path) -> Database:
+    return Database(f"sqlite:///{tmp_path / 'db'}")
+
+
+@pytest.fixture
+def on_postgres(postgres_server: str, postgres_url: str) -> Database:
+    schema = postgres_url.rpartition("=")[2]
+    postgres.sql(postgres_url, f"CREATE SCHEMA {schema}")
+    return Database(
+        "postgresql+psycopg://",
+        **psycopg.conninfo.conninfo_to_dict(postgres_server),
+        options=f"-c search_path={schema}",
+    )
+
+
+def add_with_sql(db: Any, cents: int) -> Any:
+    return db.execute(f"INSERT INTO sales (cents) VALUES ({cents})")
+
+
+def add_with_core(db: Any, cents: int) -> Any:
+    return db.execute(insert(Sale).values(cents=cents).inline())
+
+
+def add_with_orm(db: Any, cents: int) -> None:
+    db.add(Sale(cents=cents))
+
+
+def used_session(database: Database) -> Any:
+    session = sessionmaker(database.engine)()
+    session.execute(select(1))
+    return session
+
+
+CLIENTS: dict[str, Any] = {
+    "sqlite3": (lambda each: sqlite3.connect(each.engine.url.database), add_with_sql, STATEMENTS),
+    "psycopg": (lambda each: psycopg.connect(**each.options), add_with_sql, STATEMENTS),
+    "async-psycopg": (lambda each: psycopg.AsyncConnection.connect(**each.options), add_with_sql, STATEMENTS),
+    "connect": (lambda each: each.engine.connect(), add_with_core, STATEMENTS),
+    "begin": (lambda each: each.engine.begin(), add_with_core, [Sale.__table__]),
+    "session": (lambda each: sessionmaker(each.engine)(), add_with_orm, [Sale]),
+    "used-session": (used_session, add_with_orm, [Sale]),
+    "async-connect": (lambda each: each.async_engine.connect(), add_with_core, [Sale]),
+    "async-session": (lambda each: async_sessionmaker(each.async_engine)(), add_with_orm, [Sale]),
+}
+
+
+def check_client(app: App, database: Database, client: str) -> None:
+    connect, add, reset = CLIENTS[client]
+    failures = [asyncio.CancelledError()]
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    def apply(db: Any, event: Committed) -> Any:
+        if event.operation == 2 and failures:
+            raise failures.pop()
+        return add(db, event.operation)
+
+    async def apply_async(db: Any, event: Committed) -> None:
+        if awaitable := apply(db, event):
+            await awaitable
+
+    declare = app.read_model(partial(connect, database), reset=reset, retry=QUICK)
+    sales = declare(apply_async if client.startswith("async") else apply)
+
+    async def serve() -> None:
+        async with app.lifespan(), app.lifespan():
+            await sales.wait_async()
+            await app.journal_async.append_all("till", [("a", 1), ("b", 2)])
+            await sales.wait_async()
+            assert await asyncio.to_thread(database.rows) == [1, 2]
+            await sales.rebuild_async()
+            with pytest.raises(RuntimeError, match="wait_async"):
+                sales.wait()
+
+    asyncio.run(serve())
+    app.journal.append("till", 3, op_id="c")
+    app.recover()
+    assert database.rows() == [1, 2, 3]
+    assert [type(error).__name__ for error in errors] == ["CancelledError"]
+
+
+@pytest.mark.parametrize("client", [name for name in CLIENTS if "psycopg" not in name])
+def test_each_event_counts_once_on_sqlite(app: App, on_sqlite: Database, client: str) -> None:
+    check_client(app, on_sqlite, client)
+
+
+@pytest.mark.parametrize("client", [name for name in CLIENTS if name != "sqlite3"])
+def test_each_event_counts_once_on_postgres(empty_postgres_journal: str, on_postgres: Database, client: str) -> None:
+    with contextlib.closing(App(empty_postgres_journal)) as app:
+        check_client(app, on_postgres, client)
+
+
+def test_frozen_worker_loses_its_lock(app: App, on_postgres: Database) -> None:
+    limits: list[str] = []
+    may_continue = threading.Event()
+
+    @app.read_model(lambda: psycopg.connect(**on_postgres.options), reset=STATEMENTS)
+    def sales(db: Any, event: Committed) -> None:
+        add_with_sql(db, event.operation)
+        if not limits:
+            limits.extend(db.execute("SHOW idle_in_transaction_session_timeout").fetchone())
+            db.execute("SET LOCAL idle_in_transaction_session_timeout = 50")
+            may_continue.wait()
+
+    with app.worker(), app.worker():
+        sales.wait(app.journal.append("till", 1, op_id="a").position)
+        may_continue.set()
+    assert (limits, on_postgres.rows()) == (["30s"], [1])
+
+
+@needs_signals
+def test_commands_rebuild_and_run_a_read_model(on_sqlite: Database, tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(PROGRAM)
+    command = [sys.executable, "-m", "journal"]
+    run = partial(subprocess.run, cwd=tmp_path, capture_output=True, text=True)
+    with contextlib.closing(App(tmp_path / "shop.journal")) as app:
+        app.journal.append("till", 1, op_id="a")
+        assert "it has ['sales']" in run([*command, "rebuild", "shop:app", "sails"]).stderr
+        assert "rebuilt read model 'sales'" in run([*command, "rebuild", "shop:app", "sales"]).stdout
+        assert on_sqlite.rows() == [1]
+        with subprocess.Popen([*command, "worker", "shop:app", "--handler", "sales"], cwd=tmp_path) as worker:
+            try:
+                app.journal.append("till", 2, op_id="b")
+                wait_until(lambda: on_sqlite.rows() == [1, 2])
+            finally:
+                worker.terminate()
