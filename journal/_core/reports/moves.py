@@ -26,8 +26,11 @@ def format_move(move: CursorMove) -> str:
     if move.oldest_at is not None:
         events += f" (since {format_time(move.oldest_at).partition('.')[0]} UTC)"
     if move.cursor is None:
+        skipped = (
+            f"That includes {format_count(move.skipped, 'skipped event')}, so it needs force. " if move.skipped else ""
+        )
         return (
-            f"Deleting the cursor at {move.previous} leaves {events} unhandled. "
+            f"Deleting the cursor at {move.previous} leaves {events} unhandled. {skipped}"
             "If its consumer runs again, it starts as a new one."
         )
     if move.cursor >= move.previous:
