@@ -14,7 +14,7 @@ from typing import Any
 
 from benchmarks.measure import Options
 
-SUITES = ("events", "jobs", "lock", "flow", "backlog", "retention")
+SUITES = ("events", "jobs", "lock", "flow", "service", "backlog", "retention")
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
 
