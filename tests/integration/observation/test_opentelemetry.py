@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -219,3 +220,21 @@ def test_job_from_the_outbox_links_to_the_span_that_submitted_it(postgres_url: s
 
     links = [[link.context.span_id for link in span.links] for span in telemetry.spans if span.name == "journal.submit"]
     assert links == [[request.get_span_context().span_id], []]
+
+
+@dataclass
+class Placed:
+    cents: int
+
+
+def test_reaction_links_to_the_traceparent_of_its_event(tmp_path: Path, telemetry: Telemetry) -> None:
+    logger = telemetry.logger()
+    with contextlib.closing(journal.App(tmp_path / "journal", operation=Placed, logger=logger, concurrency=1)) as app:
+        logger.trace_jobs(app)
+        app.handler(name="pay", on=Placed)(lambda _: None)
+        for number, metadata in enumerate([{"traceparent": f"00-{1:032x}-{7:016x}-01"}, {}, {"traceparent": "bad"}]):
+            app.journal.append("orders", Placed(5), op_id=str(number), metadata=metadata)
+        app.recover()
+
+    links = [[link.context.span_id for link in span.links] for span in telemetry.spans if span.name == "journal.job"]
+    assert links == [[7], [], []]
