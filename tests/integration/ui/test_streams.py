@@ -1,9 +1,11 @@
 """The pages of streams and consumers."""
 
+import contextlib
 import html
 import re
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -250,3 +252,28 @@ def test_search_finds_streams_events_consumers_and_positions(j: Journal, monkeyp
             assert "No results" in client.get("search", params={"q": text}).text
         monkeypatch.setattr("journal.ui.pages._SEARCHED_STREAMS_MAX", 10)
         assert "Only the first 10 streams" in client.get("search?q=t299").text
+
+
+@dataclass
+class Placed:
+    cents: int
+
+
+def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None:
+    with contextlib.closing(App(tmp_path / "journal", operation=Placed)) as app:
+        pay = app.handler(name="pay", on=Placed)(lambda _: None)
+        event = app.journal.append("order/1", Placed(5), op_id="placing")
+        app.recover()
+        with mounted(app.journal, allow_writes=True) as client:
+
+            def follow(response: httpx.Response, label: str) -> httpx.Response:
+                (link,) = re.findall(rf'<a href="([^"]+)">(?:<\w[^>]*>)?{label}', response.text)
+                return client.get(response.url.join(html.unescape(link))).raise_for_status()
+
+            job = follow(client.get("stream", params={"name": "order/1"}), "Job of")
+            assert job.url.params["id"] == pay.job(event).id
+            assert dict(follow(job, "placing").url.params) == {"name": "order/1", "id": "placing"}
+            assert "only moves forward" in follow(client.get("handlers"), "lag").text
+
+            Admin(app.journal).erase_stream("order/1", actor="ann", reason="request")
+            assert "for event" not in client.get(job.url).raise_for_status().text

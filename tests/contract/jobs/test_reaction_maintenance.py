@@ -1,0 +1,286 @@
+"""Erasure, compaction, retention, restores and an operator's actions, as they apply to reactions."""
+
+import contextlib
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import Committed, Refused, Transaction
+from journal.errors import InvalidCompactionError, JobConflictError
+from tests.support import cli
+from tests.support.service import BY, Site, status
+from tests.support.threads import wait_until
+
+DAY = 86_400
+
+
+@dataclass
+class Joined:
+    address: str
+
+
+@dataclass
+class Left:
+    reason: str
+
+
+def deploy(site: Site, *names: str, delay: float = 0, **options: Any) -> list[Any]:
+    """Deploy reactions that put the address in a label, an effect's arguments and a result."""
+    app = site.deploy(**{"operation": Joined, **options})
+
+    @app.effect
+    def send(event: Committed[Joined]) -> str:
+        site.done.append(event.operation.address)
+        return event.operation.address
+
+    def react(event: Committed[Joined]) -> str:
+        if delay:
+            app.sleep("delay", delay)
+        return send(event)
+
+    return [app.handler(name=name, on=Joined, labels=lambda e: {"to": e.operation.address})(react) for name in names]
+
+
+def join(site: Site, name: str, stream: str = "user/1") -> Committed:
+    return site.app.journal.append(
+        stream, Joined(f"{name}@example.org"), op_id="join", metadata={"from": f"{name}@home"}
+    )
+
+
+def stored_bytes(site: Site) -> bytes:
+    """Return the files after a vacuum, or the log on PostgreSQL."""
+    stored = repr(list(site.app.journal.log())).encode()
+    if isinstance(site.location, Path):
+        site.app.journal.vacuum()
+        site.close()
+        stored = b"".join(file.read_bytes() for file in site.location.rglob("*") if file.is_file())
+    return stored
+
+
+@pytest.mark.parametrize("before", ["nothing", "retire", "compact", "reset"])
+def test_erasing_a_stream_erases_the_copies_of_its_events(site: Site, before: str) -> None:
+    deploy(site, "welcome", "notify")
+    event = join(site, "ann")
+    join(site, "bob", "user/10")
+    site.recover()
+    if before == "retire":
+        deploy(site, "welcome")
+        site.admin.retire("notify", **BY)
+    elif before == "compact":
+        site.app.journal.compact("user/1", through=event.position)
+    elif before == "reset":
+        site.app.journal.reset("user/1")
+
+    site.admin.erase_stream("user/1", **BY)
+
+    site.recover()
+    assert len(site.done) == 4
+    stored = stored_bytes(site)
+    assert b"ann@" not in stored
+    assert b"bob@" in stored
+
+
+def test_erasure_waits_until_each_job_exists_and_has_finished(site: Site) -> None:
+    (welcome,) = deploy(site, "welcome", delay=60)
+    event = join(site, "ann")
+    with pytest.raises(InvalidCompactionError, match="on/welcome"):
+        site.admin.erase_stream("user/1", **BY)
+    for expected in ("pending", "waiting"):
+        assert welcome.job(event).info().status == expected
+        with pytest.raises(JobConflictError):
+            site.admin.erase_stream("user/1", **BY)
+        site.recover()
+
+    assert len(list(site.app.journal.read("user/1"))) == 1
+    site.run()
+    assert site.done == ["ann@example.org"]
+
+
+def test_erasure_finds_the_copy_of_an_event_that_has_expired(site: Site) -> None:
+    (welcome,) = deploy(site, "welcome", delay=3 * DAY, retention=DAY)
+    site.app.handler("user/1", name="plain")(lambda _: None)
+    event = join(site, "ann")
+    site.app.journal.append("user/1", Joined("later"), op_id="again")
+    site.recover()
+    site.app.journal.compact("user/1", through=event.position)
+    site.recover(2 * DAY)
+    site.recover(DAY)
+
+    site.admin.erase_stream("user/1", **BY)
+
+    assert status(welcome.job(event)) == ("completed", "erased")
+
+
+def test_compaction_waits_for_the_cursor_but_not_for_the_job(site: Site) -> None:
+    deploy(site, "welcome", delay=60)
+    event = join(site, "ann")
+    with pytest.raises(InvalidCompactionError, match="on/welcome"):
+        site.app.journal.compact("user/1", through=event.position)
+    site.recover()
+
+    site.app.journal.compact("user/1", through=event.position)
+
+    site.run()
+    assert site.done == ["ann@example.org"]
+
+
+def test_retention_deletes_jobs_and_copies_but_keeps_events(site: Site) -> None:
+    deploy(site, "welcome", retention=DAY, forget_after=DAY)
+    events = [join(site, "ann"), join(site, "bob", "user/2")]
+
+    for _ in range(3):
+        site.recover(2 * DAY)
+
+    assert (site.admin.jobs().jobs, len(site.done)) == ([], 2)
+    assert [each.position for each in site.app.journal.log() if "@example" in repr(each)] == [
+        e.position for e in events
+    ]
+
+
+@pytest.mark.lmdb
+def test_job_that_is_created_after_a_restore_is_as_old_as_its_event(site: Site, tmp_path: Path) -> None:
+    app = site.deploy(operation=Joined)
+    send = app.effect(name="send")(lambda: "sent again")
+    send.reconcile(lambda: "found")
+    welcome = app.handler(name="welcome", on=Joined)(lambda _: send())
+    event = join(site, "ann")
+    app.journal.backup(tmp_path / "copy")
+
+    with app.override(tmp_path / "copy"):
+        app.journal.confirm_restored()
+        site.clock.advance(30 * DAY)
+        site.run()
+
+        assert welcome.job(event).result(0) == "found"
+
+
+def test_reaction_without_a_worker_lags_and_becomes_unattended(site: Site) -> None:
+    deploy(site, "welcome")
+    join(site, "ann")
+    site.clock.advance(DAY)
+
+    (cursor,) = site.admin.status().cursors
+    assert (cursor.name, cursor.kind, cursor.reason) == ("on/welcome", "reaction", "unattended")
+    assert cursor.lag_seconds == pytest.approx(DAY)
+    assert "retire" in (cursor.advice or "")
+    with site.app.worker():
+        wait_until(lambda: site.done and site.admin.status().cursors[0].is_running)
+        assert not site.admin.status().needs_operator
+
+
+def test_retiring_a_reaction_deletes_its_cursor(site: Site) -> None:
+    deploy(site, "welcome")
+    join(site, "ann")
+    deploy(site)
+
+    site.admin.retire("welcome", **BY)
+
+    assert site.admin.status().cursors == []
+
+
+def test_check_reports_a_rename_and_a_start_before_compacted_events(site: Site) -> None:
+    deploy(site, "welcome")
+    event = join(site, "ann")
+    join(site, "bob", "user/2")
+    site.recover()
+    site.app.journal.compact("user/1", through=event.position)
+    deploy(site, "greet")
+    site.app.handler(name="all", on=Joined, start="beginning")(lambda _: None)
+    site.app.handler(name="new", on=Joined, start="end")(lambda _: None)
+
+    findings = {each.handler: each.kind for each in site.app.check()}
+
+    assert findings == {"welcome": "missing", "greet": "invalid", "all": "invalid"}
+
+
+def test_erasure_reaches_the_commands_of_a_reaction(site: Site) -> None:
+    app = site.deploy(operation=Joined | Left)
+
+    def leave(tx: Transaction, stream: str, address: str) -> None:
+        if stream != "user/1":
+            raise Refused(address)
+        tx.append(stream, Left(address))
+
+    @app.handler(on=Joined)
+    def ban(event: Committed[Joined]) -> None:
+        for stream in ("other", event.stream):
+            with contextlib.suppress(Refused):
+                app.journal.execute(leave, stream, event.operation.address)
+
+    event = join(site, "ann")
+    site.recover()
+    assert ban.job(event).info().status == "completed"
+
+    site.admin.erase_stream("user/1", **BY)
+
+    assert b"ann@" not in stored_bytes(site)
+
+
+def test_cursor_only_moves_forward(site: Site) -> None:
+    deploy(site, "welcome")
+    event = join(site, "ann")
+    join(site, "bob", "user/2")
+
+    with pytest.raises(ValueError, match="is a reaction"):
+        site.admin.skip_event("on/welcome", event.position, **BY)
+    assert site.admin.move_cursor("on/welcome", event.position, **BY).events == 1
+    for target in (0, None):
+        with pytest.raises(ValueError, match="only moves forward"):
+            site.admin.move_cursor("on/welcome", target, force=True, **BY)
+
+    site.recover()
+    assert site.done == ["bob@example.org"]
+
+
+@pytest.mark.lmdb
+def test_status_prints_one_row_and_the_move_past_an_unknown_type(site: Site) -> None:
+    deploy(site, "welcome", operation=Joined | Left, clock=time.time_ns)  # The command uses the real time.
+    unknown = site.app.journal.append("user/2", Left("moved"), op_id="leave")
+    join(site, "ann")
+    deploy(site, "welcome")
+    with site.app.worker():
+        wait_until(lambda: site.admin.status().cursors[0].error)
+    site.close()
+    output = cli.run("status", site.location).output
+    deploy(site, "welcome")
+    with site.app.worker():
+        site.admin.move_cursor("on/welcome", unknown.position, **BY)
+        wait_until(lambda: site.done)
+
+    assert f"on/welcome --to {unknown.position} --dry-run" in output
+    rows = {line.split()[0]: line.split() for line in output.lower().splitlines() if line}
+    assert "on/welcome" not in rows
+    assert rows["handler"][-1] == "lag"
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("is_async", [False, True])
+def test_effects_and_new_events_inherit_the_trace_ids(site: Site, is_async: bool) -> None:
+    app = site.deploy(operation=Joined | Left)
+
+    def leave(stream: str) -> None:
+        app.journal.append(stream, Left("banned"), op_id="leave")
+
+    async def leave_async(stream: str) -> None:
+        await app.journal_async.append(stream, Left("banned"), op_id="leave")
+
+    effect: Any = app.effect(leave_async) if is_async else app.effect(leave)
+
+    def ban(event: Committed[Joined]) -> None:
+        effect(event.stream)
+
+    async def ban_async(event: Committed[Joined]) -> None:
+        await effect(event.stream)
+
+    app.handler(on=Joined)(ban_async if is_async else ban)
+    app.journal.append("user/1", Joined("ann"), op_id="join", metadata={"correlation_id": "7", "from": "home"})
+    site.recover()
+    app.journal.append("user/2", Joined("bob"), op_id="join")
+    site.recover()
+
+    assert [each.metadata for each in app.journal.read()][1:] == [{"correlation_id": "7"}, {}, {}]
+    for name in ("effect_intended", "effect_accepted"):
+        assert [each.values.get("correlation_id") for each in site.logger.named(name)] == ["7", None]
