@@ -16,6 +16,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Reducer
 from journal._runtime.handle import import_postgres
+from journal.admin import Admin
 from tests.support.threads import BackgroundCall
 
 Call = Callable[..., Any]
@@ -203,3 +204,40 @@ def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: s
         BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
 
         assert trips.get(timeout=60) <= 1.02 * trips_in_version_0_5
+
+
+def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
+    new_postgres_url: Callable[[], str], counts: Counter[str]
+) -> None:
+    with contextlib.closing(journal.App(new_postgres_url(), operation=Deposit)) as app:
+
+        @app.effect
+        async def send(op_id: str) -> None: ...
+
+        @app.handler(on=Deposit)
+        async def mail(event: Committed[Deposit]) -> None:
+            await send(event.op_id)
+
+        app.journal.append_all("account", [(str(number), Deposit(1)) for number in range(300)])
+        counts.clear()
+
+        assert app.recover().completed == 300
+        assert counts["commits"] <= 300
+
+
+def test_reactions_share_a_commit_once_they_have_caught_up(
+    new_postgres_url: Callable[[], str], counts: Counter[str]
+) -> None:
+    commits = []
+    with contextlib.closing(journal.App(new_postgres_url(), operation=Deposit)) as app:
+        for name in "abc":
+            app.handler(on=Deposit, name=name, start="beginning")(lambda _: None)
+            Admin(app.journal).pause("handler", name, actor="test", reason="count only the relay")
+            app.journal.append("account", Deposit(1), op_id=f"before-{name}")
+            app.recover()
+            app.journal.append("account", Deposit(1), op_id=f"after-{name}")
+            counts.clear()
+            app.recover()
+            commits.append(counts["commits"])
+
+    assert commits == [1, 1, 1]
