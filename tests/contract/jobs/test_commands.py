@@ -12,6 +12,7 @@ import pytest
 
 from journal import (
     App,
+    Committed,
     Reducer,
     Refused,
     Retry,
@@ -313,3 +314,63 @@ def test_retry_after_a_timeout_stores_the_events_once(site: Site, app: App, race
     site.run()
 
     assert (status(job), stock(app)) == (COMPLETED, [1])
+
+
+@dataclass
+class Placed:
+    cents: int
+
+
+@dataclass
+class Confirmed:
+    pass
+
+
+def confirm(tx: Transaction, event: Committed[Placed]) -> None:
+    tx.append("confirmed", Confirmed())
+
+
+@pytest.mark.parametrize("method", ["load", "read", "find", "append", "append_all", "append_across"])
+def test_reaction_that_reads_or_appends_is_parked_even_if_it_catches_errors(site: Site, method: str) -> None:
+    app = site.deploy(operation=Placed)
+
+    @app.handler(on=Placed)
+    def react(event: Committed[Placed]) -> None:
+        with contextlib.suppress(Exception):
+            getattr(app.journal, method)("orders")
+
+    @app.handler(on=Placed)
+    async def react_async(event: Committed[Placed]) -> None:
+        with contextlib.suppress(Exception):
+            await getattr(app.journal_async, method)("orders")
+
+    @app.step
+    def count() -> int:
+        return len(list(app.journal.read("orders")))
+
+    @app.handler(on=Placed)
+    def with_step(event: Committed[Placed]) -> int:
+        return count()
+
+    event: Any = app.journal.append("orders", Placed(5), op_id="1")
+    site.recover()
+
+    assert [status(each.job(event)) for each in (react, react_async)] == [("parked", "error")] * 2
+    assert with_step.job(event).result() == 1
+
+
+def test_event_ids_are_the_same_in_a_journal_that_has_lost_the_command(site: Site) -> None:
+    def run(app: App, earlier_events: int) -> list[str]:
+        @app.handler(on=Placed)
+        def react(event: Committed[Placed]) -> None:
+            app.journal.execute(confirm, event)
+
+        for number in range(earlier_events):
+            app.journal.append("orders", Confirmed(), op_id=f"earlier-{number}")
+        app.journal.append("orders", Placed(5), op_id="1")
+        app.recover()
+        return [each.op_id for each in app.journal.read("confirmed")]
+
+    (op_id,) = run(site.deploy(operation=Placed | Confirmed), 0)
+    with contextlib.closing(App(":memory:", operation=Placed | Confirmed)) as restored:
+        assert run(restored, 2) == [op_id]
