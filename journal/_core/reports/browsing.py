@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain, islice, pairwise
 from typing import Any, Final
 
 import msgspec
 
 from journal import _store
 from journal._core import tombstones
+from journal._core.commands import event_positions
 from journal._core.effects.ledger import record_of
 from journal._core.effects.reading import effect_pages
 from journal._core.log.streams import Epoch, read_epoch, read_epochs, sequence_of
-from journal._format.records import EffectEntry, OperationRecord
+from journal._format.job_index import JOBS
+from journal._format.records import ERASED, CallRecord, EffectEntry, JobRecord, OperationRecord, StepRecord
 from journal._store import Reader, Row
 from journal.values import EffectRecord
 
@@ -24,13 +26,17 @@ _EFFECTS_MAX: Final = 10
 
 
 class Event(msgspec.Struct, frozen=True):
-    """An operation with its first effects. `record` is `None` if it was erased, or if it has a `problem`."""
+    """An operation with its first effects. `record` is `None` if it was erased, or if it has a `problem`.
+
+    Only `find_event` sets `stored_by`, the job whose command has stored the event.
+    """
 
     position: int
     problem: str | None = None
     record: OperationRecord | None = None
     effects: list[EffectRecord] = []
     has_more_effects: bool = False
+    stored_by: JobRecord | None = None
 
 
 def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
@@ -63,7 +69,19 @@ def event_page(reader: Reader, stream: str, through: int) -> tuple[list[Event], 
 def find_event(reader: Reader, stream: str, op_id: str) -> list[Event]:
     """Return a list that has the event with an ID, or is empty."""
     found = reader.get([_store.identity_key(stream, read_epoch(reader, stream).number, op_id)])
-    return _events(reader, [tombstones.operation_of(row) for row in found if row], hidden_through(reader, stream))
+    events = _events(reader, [tombstones.operation_of(row) for row in found if row], hidden_through(reader, stream))
+    return [msgspec.structs.replace(each, stored_by=_find_storing_job(reader, each.position)) for each in events]
+
+
+def _find_storing_job(reader: Reader, position: int) -> JobRecord | None:
+    """Return the job whose command has stored an event. Its step and call follow the events, and are sought in one page."""
+    for step, call in pairwise(reader.read_log(position, _store.PAGE_RECORDS)):
+        if isinstance(step.record, StepRecord) and isinstance(call.record, CallRecord) and call.record.is_command:
+            if step.record.key == call.record.key and step.record.value != ERASED and position in event_positions(step):
+                (job,) = reader.get([JOBS + call.record.job])
+                return job.record if job else None
+            break
+    return None
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:

@@ -35,6 +35,28 @@ def find_on_pages(client: httpx.Client, path: str, pattern: str) -> list[list[st
     return [re.findall(pattern, each.text) for each in pages]
 
 
+def store_two(tx: journal.Transaction) -> None:
+    tx.append("orders", 1)
+    tx.append("orders", 2)
+
+
+def test_page_of_an_event_names_the_job_whose_command_stored_it(tmp_path: Path) -> None:
+    with contextlib.closing(App(tmp_path / "journal")) as app:
+
+        @app.handler
+        def work() -> None:
+            app.journal.append("orders", 0, op_id="plain")
+            app.journal.execute(store_two)
+
+        work.submit(id="7")
+        app.recover()
+        with mounted(app.journal) as client:
+            queries = [{"name": "orders", "id": each.op_id} for each in app.journal.read("orders")]
+            pages = [client.get("stream", params=query).raise_for_status().text for query in queries]
+
+    assert ["handler=work&amp;id=7" in page for page in pages] == [False, True, True]
+
+
 def time_out() -> None:
     raise TimeoutError(HOSTILE)
 
