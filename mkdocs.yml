@@ -68,6 +68,7 @@ nav:
       - event-journal/service.md
       - event-journal/commands.md
       - event-journal/effects.md
+      - event-journal/consumers.md
       - event-journal/state.md
       - event-journal/read.md
       - event-journal/compact.md

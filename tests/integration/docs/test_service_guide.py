@@ -1,4 +1,4 @@
-"""Run the programs of the guides to event-sourced services and to published values as real processes."""
+"""Run the programs of the guides to services, consumers and published values as real processes."""
 
 import contextlib
 import itertools
@@ -24,7 +24,7 @@ WAIT_SECONDS = 60
 @pytest.fixture(autouse=True)
 def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/event-journal/service.md")
+    write_files(ROOT / "docs/event-journal/consumers.md")
 
 
 @contextlib.contextmanager
@@ -37,10 +37,10 @@ def python(*arguments: str, pass_fds: tuple[int, ...] = ()) -> Iterator[subproce
 
 
 @contextlib.contextmanager
-def serve() -> Iterator[tuple[subprocess.Popen[str], httpx.Client]]:
+def serve(api: str = "feed:api") -> Iterator[tuple[subprocess.Popen[str], httpx.Client]]:
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        python("-m", "uvicorn", "feed:api", "--fd", str(listener.fileno()), pass_fds=(listener.fileno(),)) as server,
+        python("-m", "uvicorn", api, "--fd", str(listener.fileno()), pass_fds=(listener.fileno(),)) as server,
         httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=WAIT_SECONDS) as client,
     ):
         yield server, client
@@ -52,6 +52,37 @@ def post(client: httpx.Client, url: str) -> int:
 
 def read_message(lines: Iterator[str]) -> dict[str, str]:
     return dict(line.split(": ", 1) for line in itertools.takewhile(bool, lines))
+
+
+def test_shop_reads_its_writes_after_a_kill_and_a_rebuild(capfd: pytest.CaptureFixture[str]) -> None:
+    write_files(ROOT / "docs/event-journal/service.md")
+    with serve("server:api") as (_, client):
+        placed = post(client, "/orders/7?cents=5")
+
+    with serve("server:api") as (server, client):
+        assert post(client, "/orders/7?cents=5") == placed
+        assert client.post("/orders/7?cents=5", headers={"Idempotency-Key": "other"}).status_code == 409
+        assert client.get(f"/total?position={placed}").json() == {"cents": 5}
+        subprocess.run([sys.executable, "-c", "import server; server.sales.rebuild()"], check=True)
+        assert client.get(f"/total?position={placed}").json() == {"cents": 5}
+        assert client.get(f"/total?position={placed + 10**6}").status_code == 409
+        server.terminate()
+        server.wait(WAIT_SECONDS)
+
+    assert "Application shutdown complete" in capfd.readouterr().err
+
+
+def test_shop_sends_mail_and_answers_503_while_its_read_model_fails() -> None:
+    write_files(ROOT / "docs/event-journal/service.md")
+    for name, old, new in [("server.py", "timeout=10", "timeout=0.01"), ("shop.py", "INTO sales", "INTO missing")]:
+        source = pathlib.Path(name)
+        source.write_text(source.read_text(encoding="utf-8").replace(old, new), encoding="utf-8")
+
+    with serve("server:api") as (_, client):
+        position = post(client, "/orders/7?cents=5")
+
+        assert client.get(f"/total?position={position}").status_code == 503
+        wait_until(FakeProvider("mail.db").deliveries)
 
 
 def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.CaptureFixture[str]) -> None:
