@@ -6,7 +6,7 @@ from unittest import mock
 from journal import App, Found, NotPerformed
 from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
-from tests.faults.simulation.bugs import JOB_BUGS, Bug
+from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
 
 
 def _accept_a_miss(real: Any, *arguments: Any) -> Any:
@@ -37,6 +37,10 @@ BUGS: Final = {
     "result of a mail is dropped": Bug(outcomes, "record_success", _drop_the_result, "no fault explains"),
     "order is ignored": Bug(App, "handler", _without_order, "overtook"),
     "limit has no bound": JOB_BUGS["limit has no bound"]._replace(violation="exceeded"),
+    "command loads the initial state": SERVICE_BUGS["command loads the initial state"]._replace(violation="old state"),
+    "refusal is not recorded": SERVICE_BUGS["refusal is not recorded"],
+    "relay copies an event twice": SERVICE_BUGS["relay copies an event twice"]._replace(violation="was duplicated"),
+    "checkpoint lags behind its page": SERVICE_BUGS["checkpoint lags behind its page"]._replace(violation="read model"),
 }
 
 

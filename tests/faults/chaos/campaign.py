@@ -164,12 +164,13 @@ class Campaign:
 
     # The outcome
 
-    def violations(self) -> list[str]:
+    def violations(self, *, is_final: bool = False) -> list[str]:
         """Return the violations so far."""
         if self._load.raised:
             raise self._load.raised
         with self.client.lock:
             found = list(self._checks().violations())
+            found += self.client.event_violations(is_final=is_final)
         for intent, verdict in self._archive.uncertain:
             if self.client.cause_of(intent, verdict) is None:
                 found.append(f"no fault explains {verdict}")
@@ -190,13 +191,14 @@ class Campaign:
                 break
             time.sleep(0.1)
         self._stop_client()
+        self.client.wait_for_read_model(SETTLE_SECONDS)
         for worker in self.workers:
             worker.shut_down()
         self._archive.catch_up()
         for intent, verdict in self._archive.uncertain:
             cause = self.client.cause_of(intent, verdict)
             append_line(self._directory / "uncertain.jsonl", {"cause": cause, "intent": intent, "verdict": verdict})
-        return self.violations() + self._final_violations() + self._unchecked()
+        return self.violations(is_final=True) + self._final_violations() + self._unchecked()
 
     def _unchecked(self) -> list[str]:
         checked = {verdict.position for _, verdict in self._archive.uncertain}
@@ -240,6 +242,8 @@ class Campaign:
             "releases": self.faults.release() + 1,
             "pauses": dict(Counter(pause.kind for pause in self.client.pauses)),
             "sweeps": sum(key.endswith("/end") for key in deliveries),
+            "events": sum(1 for _ in self.client.app.journal.read()),
+            "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),

@@ -23,7 +23,7 @@ from journal.errors import (
     JournalUnavailableError,
 )
 from journal.values import EffectRecord, JobInfo, LogEntry
-from tests.faults.chaos import service
+from tests.faults.chaos import purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
@@ -87,6 +87,8 @@ class Client:
         self.interventions: list[tuple[str, str]] = []
         self.parked_without_cause: dict[str, JobInfo] = {}
         self.pauses: list[Fault] = []
+        self.rebuilds = 0
+        self._found_before_rebuilds: list[str] = []
         self.lock = threading.Lock()
         self.is_submitting = True
         self._site, self._provider, self._faults, self._rng = site, provider, faults, rng
@@ -101,6 +103,7 @@ class Client:
         self._agenda.enter(0, 0, self._poll)
         self._load = load
         if load:
+            self._agenda.enter(0, 0, self._purchases)  # Even the shortest run has events.
             self._agenda.enter(0, 0, self._submit_next)
 
     def run_due(self) -> None:
@@ -119,7 +122,7 @@ class Client:
             self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
             self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
-            self._deck += [self._posters]
+            self._deck += [self._posters, self._purchases, self._rebuild]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -138,6 +141,25 @@ class Client:
 
     def _handle(self, job: Expectation) -> Any:
         return self._service.handlers[job.handler].job(job.id)
+
+    def _reaction_handle(self, job: Expectation) -> Any:
+        """Return a reaction's job once it has reached the provider. An earlier lookup would do the workers' relaying."""
+        if any(entry.request.key in job.texts for entry in reversed(self._provider.entries)):
+            for event in self.app.journal.read(purchases.ORDERS, backwards=True):
+                if event.operation.id == job.id:
+                    return self._service.handlers[job.handler].job(event)
+        return None
+
+    def _purchases(self) -> None:
+        """Execute commands whose reactions compete for the stock, and then cause a second reaction."""
+        for _ in range(3):
+            name = f"purchase-{next(self._numbers)}"
+            for handler, job_id in zip(purchases.REACTIONS, (name, f"{name}.thanks"), strict=True):
+                self.jobs[job_id] = Expectation(handler, job_id, {f"{job_id}/charge": None})
+            self._request(self.jobs[name], partial(self._place, name))
+
+    def _place(self, name: str) -> None:
+        self.app.journal.execute(purchases.place, name, key=name)
 
     def _order(self) -> None:
         self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))
@@ -243,9 +265,12 @@ class Client:
 
     def _repetition(self) -> None:
         """Submit an earlier job again. It may have expired by now."""
-        if earlier := [job for job in self.jobs.values() if job.handler not in ("tick", "errand")]:
+        if earlier := [job for job in self.jobs.values() if job.handler not in ("tick", "errand", "thanks")]:
             job = self._rng.choice(earlier)
-            patiently(partial(self._service.handlers[job.handler].submit, job.id, id=job.id))
+            if job.handler == "purchase":
+                patiently(partial(self._place, job.id))
+            else:
+                patiently(partial(self._service.handlers[job.handler].submit, job.id, id=job.id))
 
     def _expect_ticks(self) -> None:
         while self.is_submitting and self._next_tick <= time.time():
@@ -263,8 +288,11 @@ class Client:
         self._agenda.enter(POLL_SECONDS, 0, self._poll)
 
     def _update(self, job: Expectation) -> None:
+        handle = self._reaction_handle(job) if job.handler in purchases.REACTIONS else self._handle(job)
+        if handle is None:
+            return
         try:
-            info = self._handle(job).info()
+            info = handle.info()
         except JobNotFoundError as error:
             if error.reason == "expired":
                 job.status = "expired"
@@ -272,7 +300,21 @@ class Client:
         if info.status in ("completed", "failed", "cancelled"):
             job.status, job.receipts = info.status, info.result or {}
 
+    def event_violations(self, *, is_final: bool = False) -> list[str]:
+        """Check the events and the read model. Hold `lock`."""
+        check = partial(purchases.violations, self.app.journal, self._site.directory, is_final=is_final)
+        return self._found_before_rebuilds + patiently(lambda: list(check()))
+
+    def wait_for_read_model(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):  # The final check reports the missing events.
+            patiently(partial(self._service.read_model.wait, timeout=seconds))
+
     # The operator
+
+    def _rebuild(self) -> None:
+        self._found_before_rebuilds = list(dict.fromkeys(self.event_violations()))
+        patiently(self._service.read_model.rebuild)
+        self.rebuilds += 1
 
     def _pause(self) -> None:
         if self.pauses and self.pauses[-1].ended_at == math.inf:
@@ -377,3 +419,4 @@ class Client:
         patiently(partial(self._admin.confirm_restored, actor="operator", reason="all was submitted again"))
         assert (restored := patiently(self.app.journal.restored))
         assert restored.confirmed_at
+        patiently(self._service.read_model.rebuild)  # It may have events that were lost.

@@ -1,4 +1,4 @@
-"""The application, which uses every feature of jobs, and the program of its workers."""
+"""The application, which uses every feature of jobs and events, and the program of its workers."""
 
 import asyncio
 import contextlib
@@ -15,12 +15,14 @@ from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 from unittest import mock
 
-from journal import App, Cancelled, JobCancelledError, NotPerformed, Retry, RetryAfter, current_attempt
+from journal import App, Cancelled, Committed, JobCancelledError, NotPerformed, Retry, RetryAfter, current_attempt
 from journal._runtime.handle import import_postgres
 from journal.values import JobInfo
+from tests.faults.chaos import purchases
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.provider import Request, ask
 from tests.faults.crash.support.processes import send_to_parent
+from tests.support import stock
 from tests.support.lines import append_line
 
 # All periods are in seconds. They are short, so that many faults outlast them.
@@ -42,6 +44,7 @@ PAUSABLE: Final[tuple[tuple[Literal["handler", "effect"], str], ...]] = (
     ("effect", "stamp"),
     ("handler", "booking"),
     ("handler", "sweep"),
+    ("handler", "purchase"),
 )
 PARCELS: Final = 4
 MESSAGES: Final = 3
@@ -107,14 +110,16 @@ def fail_sometimes() -> None:
 
 
 class Service:
-    """Each job's operation is its own ID, and the key of each of its effects starts with that ID."""
+    """The key of each effect starts with its job's value, which is the job's ID, or with the `id` in its event."""
 
-    def __init__(self, site: Site, release: int = 0) -> None:
+    def __init__(self, site: Site, release: int = 0, *, is_worker: bool = False) -> None:
         self.handlers: dict[str, Any] = {}
         self._port = site.provider_port
         self._release = release
         self.app = App(
             site.location,
+            state=stock.REDUCER,
+            operation=purchases.Placed | purchases.Paid | stock.Moved,
             grace=GRACE,
             run_timeout=RUN_TIMEOUT,
             retention=RETENTION,
@@ -125,6 +130,11 @@ class Service:
         self._declare_handlers()
         self._declare_limited_handlers()
         self._declare_families()
+        self._declare_reactions()
+        connect = partial(purchases.connect, site.directory)
+        declare = self.app.read_model(connect, name="positions", reset=stock.RESET, retry=RETRY)
+        # The client applies events too, in `rebuild`, which does not retry.
+        self.read_model = declare(purchases.apply_unreliably if is_worker else stock.apply_event)
 
     def _handler(self, **options: Any) -> Callable[[Callable[..., Any]], Any]:
         def declare(function: Callable[..., Any]) -> Any:
@@ -319,6 +329,26 @@ class Service:
             inbox.job(f"{name}.inbox").deliver("note", name)
             time.sleep(5)
 
+    def _declare_reactions(self) -> None:
+        app, charge = self.app, self._charge
+
+        @self._handler(on=purchases.Placed)
+        def purchase(event: Committed[purchases.Placed]) -> Receipts:
+            name = event.operation.id
+            try:
+                app.journal.execute(stock.reserve, name)
+            except stock.SoldOut:
+                app.journal.execute(stock.restock, name)
+            app.sleep("before-charge", SLEEP)
+            receipts = charge(f"{name}/charge")
+            app.journal.execute(purchases.pay, name)
+            fail_sometimes()
+            return receipts
+
+        @self._handler(on=purchases.Paid)
+        def thanks(event: Committed[purchases.Paid]) -> Receipts:
+            return charge(f"{event.operation.id}/charge")
+
 
 def priority_of(name: str) -> int:
     return int(name[-1]) % 3
@@ -342,7 +372,7 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
         mock.patch.object(socket, "gethostname", return_value=host).start()
         import_postgres("owners").HEARTBEAT_SECONDS = SILENCE / 4
         note_heartbeats(site)
-    app = Service(site, release).app
+    app = Service(site, release, is_worker=True).app
     app.around_job(partial(note_owner, site, app, set()))
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         signal.sigwait([signal.SIGTERM])

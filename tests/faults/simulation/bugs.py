@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._core.commands import CommandCall
+from journal._core.commands import CommandCall, Transaction
 from journal._core.consumers.consume import EffectConsumer
 from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
@@ -17,8 +17,10 @@ from journal._core.jobs.limits import permits
 from journal._core.jobs.limits.limits import LimitState, LimitStates
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model import reading, topics
+from journal._core.jobs.queue import relay
 from journal._core.jobs.running import history
 from journal._core.jobs.running.branches import Replay
+from journal._core.jobs.running.command_calls import CommandInJob
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import JobRecorder, Recorder
 from journal._core.log import restores
@@ -27,6 +29,7 @@ from journal._format import job_index as keys
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._storage import gaps
 from journal._store import STREAMS, Write
+from journal.app.read_models.tables import Tables
 from recovery import Verdict
 from recovery.window import Window
 
@@ -145,6 +148,33 @@ CONSUMER_BUGS: Final = {
         restores, "surviving_cursor", lambda _real, _reader, cursor, _head: cursor, "lost checkpoint", {"restore": 1}
     ),
 }
+
+
+def _replay_nothing(real: Any, *arguments: Any) -> Any:
+    yield from real(*arguments)
+    return []
+
+
+def _copy_twice(real: Any, *arguments: Any) -> Any:
+    copies = real(*arguments)
+    return copies + [replace(each, op_id=f"{each.op_id}-again") for each in copies]
+
+
+def _save_too_little(real: Any, tables: Tables, checkpoint: Any) -> Any:
+    return real(tables, replace(checkpoint, scanned=max(checkpoint.scanned - 1, 0)))
+
+
+SERVICE_BUGS: Final = {
+    "command loads the initial state": Bug(Transaction, "load", lambda *_: 0, "decides on the current state"),
+    "refusal is not recorded": Bug(CommandInJob, "_pin_refusal", lambda _real, _call, error: error, "diverged"),
+    "replay returns no events": Bug(CommandInJob, "_replay_events", _replay_nothing, "returns its events"),
+    "relay drops an event": Bug(
+        relay, "_copies", lambda real, *arguments: real(*arguments)[:-1], "follow the events|one job"
+    ),
+    "relay copies an event twice": Bug(relay, "_copies", _copy_twice, "one job"),
+    "checkpoint lags behind its page": Bug(Tables, "save", _save_too_little, "each event once"),
+}
+"""Those for the generated applications."""
 
 _CROWD: Final = {"processes": 4, "callers": 12, "orders": 5, "calls": 7, "always-silent": 0}
 _FLOW: Final = _CROWD | {"time": True, "steps": 500}

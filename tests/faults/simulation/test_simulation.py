@@ -6,7 +6,7 @@ import pytest
 
 from journal._core.effects import ledger
 from journal._core.jobs.limits.limits import LimitState
-from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, Bug
+from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, SERVICE_BUGS, Bug
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.composition.equivalences import check
@@ -66,6 +66,18 @@ def test_generated_applications_break_no_rule(block: int) -> None:
     for seed in range(block, APPLICATIONS, BLOCKS):
         if report := campaign.report(seed):
             pytest.fail(report, pytrace=False)
+
+
+@pytest.mark.slow(nightly=True)
+@pytest.mark.parametrize("bug", SERVICE_BUGS.values(), ids=list(SERVICE_BUGS))
+def test_generated_applications_find_a_seeded_bug(monkeypatch: pytest.MonkeyPatch, bug: Bug) -> None:
+    real = getattr(bug.target, bug.attribute)
+    monkeypatch.setattr(bug.target, bug.attribute, lambda *args, **kwargs: bug.wrapper(real, *args, **kwargs))
+
+    with pytest.raises(ViolationError, match=bug.violation):
+        for application, change in map(campaign.case, range(APPLICATIONS)):
+            if application.has_events:
+                check(application, change)
 
 
 @pytest.mark.parametrize("is_by_customer", [False, True])

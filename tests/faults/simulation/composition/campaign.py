@@ -15,7 +15,7 @@ from msgspec.structs import fields, replace
 from tests.faults.simulation.composition.equivalences import CHANGES, check
 from tests.faults.simulation.composition.generator import Generator
 from tests.faults.simulation.composition.rules import BrokenRuleError
-from tests.faults.simulation.composition.source import Application, Data, Limit, declarations, script
+from tests.faults.simulation.composition.source import Application, Data, Event, Limit, declarations, script
 
 TRACE_LINES: Final = 40
 SEEDS_SHOWN: Final = 12
@@ -107,5 +107,6 @@ def _is_valid(application: Application) -> bool:
     return (
         bool(application.handlers)
         and used <= {"", *(each.name for each in parts)}
+        and (application.has_read_model or Event("rebuild") not in application.events)
         and all(limit.concurrency or limit.rate for limit in application.limits)
     )

@@ -21,6 +21,7 @@ from tests.faults.simulation.composition.source import (
     Limit,
     Order,
     declarations,
+    place,
 )
 from tests.faults.simulation.composition.world import IMPORTS, Release, World
 
@@ -168,6 +169,7 @@ class PlainPython:
         self.results: dict[tuple[int, str], Any] = {}
         self._shared = {callee.name for callee in application.callees if callee.is_once_per_customer}
         self._round = 0
+        self._reactions = application.reactions
         app = SimpleNamespace(
             limit=lambda *_, **__: SimpleNamespace(by=lambda _: None),
             effect=lambda **_: lambda function: function,
@@ -176,9 +178,13 @@ class PlainPython:
             sleep=lambda *_: None,
             wait_for=lambda *_, **__: "yes",
             wait_all=lambda _, jobs: jobs,
+            read_model=lambda *_, **__: lambda function: function,
+            journal=SimpleNamespace(execute=self._execute),
         )
         provider = SimpleNamespace(request=self._request, work=lambda _: None)
         names: dict[str, Any] = {**IMPORTS, "app": app, "provider": provider, "release": Release(has_schedule=False)}
+        names["audit"] = SimpleNamespace(connect=None, note_result=lambda *_: None)
+        self._names = names
         exec(declarations(application), names)
         for event in application.events:
             if event.method == "submit":
@@ -187,10 +193,16 @@ class PlainPython:
             elif event.method == "forget" and application.retention:
                 self._round += 1
 
-    def _handler(self, function: Callable[[Order], Any]) -> Any:
+    def _execute(self, command: object, *arguments: Any) -> None:
+        if command is place:
+            handler, order = arguments
+            self._names[handler].submit(order)
+
+    def _handler(self, function: Callable[[Any], Any]) -> Any:
         def submit(order: Order, **_: str) -> Any:
             if (self._round, order.id) not in self.results:
-                self.results[self._round, order.id] = function(order)
+                value = SimpleNamespace(operation=order) if function.__name__ in self._reactions else order
+                self.results[self._round, order.id] = function(value)
             return SimpleNamespace(result=lambda: self.results[self._round, order.id])
 
         return SimpleNamespace(submit=submit)

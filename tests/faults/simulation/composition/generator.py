@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from msgspec.structs import replace
+
 from tests.faults.simulation.composition.source import (
     DAY,
     HOUR,
@@ -38,6 +40,9 @@ FEATURES: Final = {
     "clock": 0.1,
     "stalls": 0.12,
     "deployments": 0.25,
+    "commands": 0.25,
+    "reactions": 0.3,
+    "read model": 0.4,
 }
 """The probability of each feature."""
 NEED_A_TRUE_CLOCK: Final = {"retry after", "debounce", "deadlines", "sleeps"}
@@ -55,6 +60,8 @@ class Generator:
         self.features = {name for name, probability in FEATURES.items() if self.random.random() < probability}
         if "clock" in self.features:
             self.features -= NEED_A_TRUE_CLOCK
+        if not {"commands", "reactions"} & self.features:
+            self.features.discard("read model")
         self.call_limits = self._limits("call limits", ["api", "quota"][: self.choose((1, 2))])
         self.handler_limits = self._limits("handler limits", ["pool"])
         self.callees: list[Callee] = []
@@ -66,6 +73,7 @@ class Generator:
         self.targets = [handler.name for handler in self.handlers]
         if "schedule" in self.features:
             self.handlers.append(self._handler(SCHEDULE))
+        self.handlers = [replace(each, is_reaction=self._is_reaction(each.name)) for each in self.handlers]
         self.submitted: list[tuple[str, Order]] = []
         self.jobs_left = self.choose((3, 4, 6)) + 3 * ("debounce" in self.features)
 
@@ -80,6 +88,7 @@ class Generator:
             "clock": self._wrong_clock,
             "stalls": self._stall,
             "deployments": self._deploy,
+            "read model": self._rebuild,
         }
         makers = [maker for feature, maker in kinds.items() if feature in self.features] + [self._submit]
         for maker in self.random.sample(makers, min(len(makers), 3)):
@@ -96,6 +105,7 @@ class Generator:
             concurrency=self.choose((1, 2, 4)),
             retention=self.choose((5, HOUR)) * ("retention" in self.features),
             is_async=self.random.random() < 0.1,
+            has_read_model="read model" in self.features,
         )
 
     def _has(self, feature: str, probability: float = 0.6) -> bool:
@@ -136,12 +146,20 @@ class Generator:
             body.append(Action("sleep", seconds=seconds))
         if name != SCHEDULE and self._has("messages"):
             body.append(Action("message", seconds=self.choose((3, 30)) * self._has("deadlines", 1)))
+        if self._has("commands", 0.8):
+            body.append(Action("command"))
         self.random.shuffle(body)
         limits = tuple(limit.name for limit in self.handler_limits if self.random.random() < 0.7)
         if name == SCHEDULE:
             all_missed, no_overlap = self.random.random() < 0.3, self.random.random() < 0.5
             return Handler(name, tuple(body), limits, runs_all_missed=all_missed, forbids_overlap=no_overlap)
         return Handler(name, tuple(body), limits, self._has("priority", 0.8), self._has("order"), self._has("debounce"))
+
+    def _is_reaction(self, name: str) -> bool:
+        """Decide whether events start a handler's jobs. Those are no children, so no parent awaits or cancels them."""
+        uses = {action.kind for handler in self.handlers for action in handler.body if action.target == name}
+        allowed = set() if "cancellation" in self.features else {"submit"}
+        return name != SCHEDULE and uses <= allowed and self._has("reactions", 0.8)
 
     def _wait(self) -> list[Event]:
         seconds = self.choose((0, 1, 1, 3, 3, 9, 40, 3 * HOUR))
@@ -210,6 +228,9 @@ class Generator:
     def _stall(self) -> list[Event]:
         self.jobs_left += 2
         return [Event("stall", (self.choose((8, 25)), self.random.randrange(5))), *self._submit()]
+
+    def _rebuild(self) -> list[Event]:
+        return [Event("rebuild"), *self._meanwhile()]
 
     def _deploy(self) -> list[Event]:
         """Change the handlers that each worker runs, the limits, or whether the schedule is declared."""

@@ -14,6 +14,7 @@ import msgspec
 
 from journal import NotPerformed, RetryAfter
 from journal._format.records import JobRecord, OperationRecord
+from tests.faults.simulation.composition.events import EventRules, Trigger
 from tests.faults.simulation.composition.source import (
     DAY,
     DEBOUNCE_SECONDS,
@@ -28,6 +29,7 @@ from tests.faults.simulation.composition.source import (
     Order,
 )
 from tests.faults.simulation.scheduler import SECOND, ViolationError
+from tests.support.stock import STOCK
 
 if TYPE_CHECKING:
     from tests.faults.simulation.composition.world import AppProcess, World
@@ -69,6 +71,7 @@ class Job:
     """What is known of a job.
 
     Attributes:
+        op_id: Its ID in the journal. That differs from `id` for the job of a reaction.
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
         is_counted: Whether its last run ended at the limit of a call, so that its handler's rate ignores the next.
@@ -79,6 +82,7 @@ class Job:
     """
 
     id: str
+    op_id: str
     handler: Handler
     customer: str
     priority: int
@@ -118,11 +122,12 @@ class Rules:
         self.handlers = {handler.name: handler for handler in application.handlers}
         self.orders: dict[str, Order] = {}
         self.jobs: dict[str, Job] = {}
+        self.events = EventRules(self)
         self.paused: dict[str, tuple[str, float]] = {}
         self.is_provider_down = False
         self.has_met_full_limit = False
         self.watched_until = 0.0
-        self._round = 0
+        self.round = 0
         self.calls: defaultdict[tuple[int, str], list[str]] = defaultdict(list)
         """The requests that the provider has performed for each job, apart from those that jobs share."""
         self.results: dict[tuple[int, str], Any] = {}
@@ -196,8 +201,10 @@ class Rules:
         self._cancelled[f"{job.id}/" if children else job.id] = self.world.time
 
     def forget(self) -> None:
-        self._round += 1
+        self.round += 1
         self.jobs.clear()
+        self.events.stored.clear()
+        self.events.order_ids.clear()
         self._keys.clear()
         self._cancelled.clear()
         for key in self._shared:
@@ -272,7 +279,7 @@ class Rules:
             self.require(may_repeat, "a call with once_per runs once", callee.name, request.customer)
             self._shared[callee.name, request.customer] = now
         elif job := self.jobs.get(request.job):
-            calls = self.calls[self._round, job.id]
+            calls = self.calls[self.round, job.id]
             calls.append(callee.name)
             allowed = sum(action.target == callee.name for action in job.handler.body)
             self.require(may_repeat or calls.count(callee.name) <= allowed, "no call is repeated", callee.name, job)
@@ -342,23 +349,35 @@ class Rules:
 
     # Jobs
 
-    def observe(self, records: Sequence[Any]) -> None:
-        """Check the submissions and the changes of jobs in one commit."""
+    def observe(self, records: Sequence[Any], head: int) -> None:
+        """Check the events, the submissions and the changes of jobs in the commit that ends at `head`."""
         claimed = []
-        for record in records:
-            if isinstance(record, OperationRecord):
+        for position, record in enumerate(records, head - len(records) + 1):
+            if isinstance(record, OperationRecord) and record.stream.startswith((STOCK, "to-")):
+                self.events.add(record, position)
+            elif isinstance(record, OperationRecord):
                 self._add(record)
-            elif isinstance(record, JobRecord) and (job := self.jobs.get(record.op_id)) and job.status not in FINISHED:
+            elif (
+                isinstance(record, JobRecord)
+                and (job := self.jobs.get(self._id(record)))
+                and job.status not in FINISHED
+            ):
                 if record.status == "running" and (job.status, job.owner) != ("running", record.owner):
                     claimed.append((job, not job.has_started))
                 self._update(job, record)
         for job, is_new in claimed:
             self._check_claim(job, is_new=is_new)
 
+    def _id(self, record: OperationRecord | JobRecord) -> str:
+        return self.events.order_ids.get(record.op_id, record.op_id)
+
     def _add(self, record: OperationRecord) -> None:
-        now, handler = self.world.time, self.handlers[record.stream.removeprefix("schedule/")]
-        order = self.orders.get(record.op_id.partition("/")[0], Order(""))
-        job = Job(record.op_id, handler, order.customer, order.priority * handler.has_priority, now, now, now)
+        now, handler = self.world.time, self.handlers[record.stream.rpartition("/")[2]]
+        job_id = self._id(record)
+        order = self.orders.get(job_id.partition("/")[0], Order(""))
+        job = Job(job_id, record.op_id, handler, order.customer, order.priority * handler.has_priority, now, now, now)
+        if handler.is_reaction:
+            self.events.note_job(Trigger(handler.name, record.op_id))
         if handler.name == SCHEDULE:
             self.require(job.id not in self._ticks, "no tick runs twice", job)
             is_stale = datetime.fromisoformat(job.id).timestamp() < self._afresh_at - 1 and self._stepped_at < 0
@@ -387,19 +406,22 @@ class Rules:
             rule = f"no job needs an operator ({job.reason}, {(record.error or '').partition(':')[0][:30]})"
             self.require(is_expected, rule, job, record.error)
         elif job.status == "completed":
-            job.result = self.results[self._round, job.id] = msgspec.json.decode(record.result or b"")
+            job.result = self.results[self.round, job.id] = msgspec.json.decode(record.result or b"")
             self._check_completion(job)
         elif job.status == "cancelled" and not any(each.method == "cancel" for each in self.application.events):
             is_replaced = job.handler.is_debounced and any(job in self._peers(each) for each in self.unfinished())
             self.require(is_replaced, "only a newer job of a burst cancels a job", job)
 
     def _check_completion(self, job: Job) -> None:
-        calls = Counter(self.calls[self._round, job.id])
+        calls = Counter(self.calls[self.round, job.id])
         for index, action in enumerate(job.handler.body):
             if action.kind == "call":
                 calls[action.target] -= 1
                 is_done = calls[action.target] >= 0 or (action.target, job.customer) in self._shared
                 self.require(is_done, "no call is lost", action.target, job)
+            elif action.kind == "command" or action.target in self.application.reactions:
+                name = f"{job.id}/{action.target or action.kind}.{index}"
+                self.require(name in self.events.stored, "no command is lost", name)
             elif action.target:
                 self.require(f"{job.id}/{action.target}.{index}" in self.jobs, "no child is lost", job)
             elif action.kind == "message":
@@ -520,6 +542,9 @@ class Rules:
         }
         if tick := self._missing_tick():
             work[tick] = "a tick that is due gets a job"
+        for name in sorted(self.events.backlog()):
+            if any(name in process.handlers for process in self.world.workers):
+                work[name] = "reactions and read models follow the events"
         self._overdue = {name: self._overdue.get(name, now) for name in work}
         for name, since in self._overdue.items():
             is_excused = now <= max(self._disturbed_at, self.world.stalled_until or -math.inf) + NOTICE_SECONDS

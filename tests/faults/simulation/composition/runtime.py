@@ -5,15 +5,16 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final
 
 import pytest
 from greenlet import getcurrent
 
-from journal._runtime import driver, sync_driver
-from journal.app.worker import dispatcher
+from journal._runtime import driver, sync_driver, watcher
+from journal.app.worker import dispatcher, projector
 from tests.faults.simulation.processes import simulated_runtime
 from tests.faults.simulation.scheduler import SECOND, Loop, Scheduler, Thread
 
@@ -131,12 +132,45 @@ def jumping_runtime(sim: Any) -> Iterator[None]:
             was_set, self.is_set, self.waiter = self.is_set, False, None
             return was_set
 
+    class Latch:
+        """Replaces a read model's `threading.Event`, which stays set."""
+
+        _is_set = False
+
+        def set(self) -> None:
+            self._is_set = True
+
+        def is_set(self) -> bool:
+            return self._is_set
+
+        def wait(self, seconds: float) -> bool:
+            if not self._is_set:
+                sim.sleep(seconds)
+            return self._is_set
+
+    class JoinableThread:
+        """Replaces a read model's `threading.Thread`."""
+
+        def __init__(self, target: Callable[..., object], args: tuple[object, ...], **_: object) -> None:
+            self._run = partial(target, *args)
+
+        def start(self) -> None:
+            self._thread = Thread(sim, self._run)
+
+        def join(self, seconds: float) -> None:
+            end = sim.time + seconds
+            while not self._thread.dead and sim.time < end:
+                sim.sleep(POLL_SECONDS)
+
     clock = SimpleNamespace(**vars(time) | {"monotonic": sim.monotonic, "sleep": sim.sleep})
     with simulated_runtime(sim), pytest.MonkeyPatch.context() as patch:
-        vars(vars(dispatcher)["threading"]).update(Event=Flag, Lock=Lock, RLock=Lock)
+        vars(vars(dispatcher)["threading"]).update(Event=Flag, Lock=Lock, RLock=Lock, TIMEOUT_MAX=math.inf)
         patch.setattr(dispatcher, "Wakeup", Flag)
+        patch.setattr(watcher, "Wakeup", Flag)
+        patch.setattr(projector, "threading", SimpleNamespace(Event=Latch, Thread=JoinableThread))
+        patch.setattr(projector, "_IDLE_SECONDS", math.inf)  # It would shorten the jumps, and hide a lost wakeup.
         patch.setattr(driver.Driver, "acquire", acquire)
         patch.setattr(driver.Driver, "pause_seconds", pause_seconds)
-        for module in (driver, sync_driver):
+        for module in (driver, sync_driver, projector):
             patch.setattr(module, "time", clock)
         yield

@@ -7,6 +7,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from journal import Transaction
+
 HOUR: Final = 3_600
 DAY: Final = 24 * HOUR
 TICK_SECONDS: Final = 12 * HOUR
@@ -14,6 +16,7 @@ FORGET_SECONDS: Final = 3 * DAY
 DEBOUNCE_SECONDS: Final = (4, 8)
 SCHEDULE: Final = "report"
 """The name of the only scheduled handler."""
+READ_MODEL: Final = "positions"
 
 
 @dataclass
@@ -23,6 +26,30 @@ class Order:
     id: str
     customer: str = "ann"
     priority: int = 0
+
+
+@dataclass
+class Pack(Order):
+    pass
+
+
+@dataclass
+class Ship(Order):
+    pass
+
+
+@dataclass
+class Fulfil(Order):
+    pass
+
+
+TRIGGERS: Final[dict[str, type[Order]]] = {"pack": Pack, "ship": Ship, "fulfil": Fulfil}
+"""The type of event for each handler that can be a reaction."""
+
+
+def place(tx: Transaction, handler: str, order: Order) -> None:
+    """Append the event that takes the place of a submission to a reaction."""
+    tx.append(f"to-{handler}", TRIGGERS[handler](order.id, order.customer, order.priority))
 
 
 class Data(Struct, frozen=True, repr_omit_defaults=True):
@@ -57,7 +84,7 @@ class Callee(Data, frozen=True):
 
 
 class Action(Data, frozen=True):
-    """A statement of a handler: "call", "sleep", "message", or for a child "submit", "result" or "wait_all"."""
+    """A handler's statement: "call", "command", "sleep", "message", or for a child "submit", "result" or "wait_all"."""
 
     kind: str
     target: str = ""
@@ -73,6 +100,7 @@ class Handler(Data, frozen=True):
     is_debounced: bool = False
     runs_all_missed: bool = False
     forbids_overlap: bool = False
+    is_reaction: bool = False
 
 
 class Event(Data, frozen=True):
@@ -101,13 +129,25 @@ class Application(Data, frozen=True):
     is_async: bool = False
     is_idempotent: bool = False
     kills: tuple[int, ...] = ()
+    has_read_model: bool = False
+
+    @property
+    def reactions(self) -> set[str]:
+        return {handler.name for handler in self.handlers if handler.is_reaction}
+
+    @property
+    def has_events(self) -> bool:
+        return bool(self.reactions) or any(each.kind == "command" for handler in self.handlers for each in handler.body)
 
 
 def declarations(application: Application) -> str:
-    """Return the module that each process runs. It is given `app`, `provider` and its `release`."""
+    """Return the module that each process runs. It is given `app`, `provider`, `audit` and its `release`."""
     parts = ["\n".join(map(_limit, application.limits))]
     parts += [_callee(application, callee) for callee in application.callees]
     parts += [_handler(application, handler) for handler in application.handlers]
+    if application.has_read_model:
+        decorator = f"app.read_model(audit.connect, reset=stock.RESET, name={READ_MODEL!r})"
+        parts.append(f"{READ_MODEL} = {decorator}(stock.apply_event)")
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
@@ -178,13 +218,18 @@ def _handler(application: Application, handler: Handler) -> str:
             "    order = Order(f'{at:%Y-%m-%dT%H:%M:%SZ}')",
         ]
         return "\n    ".join(["if release.has_schedule:", *lines, *body])
+    parameter, get = "order: Order", "lambda order: order"
+    if handler.is_reaction:
+        parameter, get = "event: Committed", "lambda event: event.operation"
+        body.insert(0, "    order = event.operation")
     options = _options(
-        limit=_uses(handler.limits, application, "lambda order: order.customer"),
-        priority=handler.has_priority and "lambda order: order.priority",
-        ordered_by=(handler.is_ordered or handler.is_debounced) and "lambda order: order.customer",
+        on=handler.is_reaction and TRIGGERS[handler.name].__name__,
+        limit=_uses(handler.limits, application, f"{get}.customer"),
+        priority=handler.has_priority and f"{get}.priority",
+        ordered_by=(handler.is_ordered or handler.is_debounced) and f"{get}.customer",
         debounce=handler.is_debounced and DEBOUNCE_SECONDS,
     )
-    return "\n".join([f"@app.handler({options})", f"{define} {handler.name}(order: Order) -> list:", *body])
+    return "\n".join([f"@app.handler({options})", f"{define} {handler.name}({parameter}) -> list:", *body])
 
 
 def _action(application: Application, action: Action, name: str) -> list[str]:
@@ -195,10 +240,20 @@ def _action(application: Application, action: Action, name: str) -> list[str]:
         return [f"{wait}app.sleep{suffix}({name!r}, {action.seconds})"]
     if action.kind == "message":
         return [f"seen.append({wait}app.wait_for{suffix}('answer', timeout={action.seconds or None}, default='late'))"]
-    lines = [
-        f"part = Order(order.id + '/{name}', order.customer, order.priority)",
-        f"child = {wait}{action.target}.submit{suffix}(part, id=part.id)",
-    ]
+    execute = "await app.journal_async.execute" if application.is_async else "app.journal.execute"
+    if action.kind == "command":
+        return [
+            f"name = order.id + '/{name}'",
+            "try:",
+            f"    events = {execute}(stock.reserve, name)",
+            "except stock.SoldOut as refusal:",
+            f"    events = {execute}(stock.restock, *refusal.args)",
+            "audit.note_result(name, events)",
+        ]
+    lines = [f"part = Order(order.id + '/{name}', order.customer, order.priority)"]
+    if action.target in application.reactions:
+        return [*lines, f"audit.note_result(part.id, {execute}(place, {action.target!r}, part))"]
+    lines.append(f"child = {wait}{action.target}.submit{suffix}(part, id=part.id)")
     if action.kind == "result":
         lines.append(f"seen.append({wait}child.result{suffix}())")
     elif action.kind == "wait_all":

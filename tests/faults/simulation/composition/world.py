@@ -27,16 +27,32 @@ from tests.faults.simulation.composition.source import (
     DAY,
     FORGET_SECONDS,
     HOUR,
+    READ_MODEL,
     SCHEDULE,
     Application,
+    Fulfil,
     Order,
+    Pack,
+    Ship,
     declarations,
+    place,
 )
 from tests.faults.simulation.processes import SILENT_LOGGER, Process
 from tests.faults.simulation.scheduler import SECOND, Thread, pause
+from tests.support import stock
 
 OPERATOR: Final[dict[str, Any]] = {"actor": "operator", "reason": "simulation"}
-IMPORTS: Final = {"datetime": datetime, "Order": Order, "Retry": journal.Retry}
+IMPORTS: Final = {
+    "datetime": datetime,
+    "Order": Order,
+    "Retry": journal.Retry,
+    "Committed": journal.Committed,
+    "Pack": Pack,
+    "Ship": Ship,
+    "Fulfil": Fulfil,
+    "place": place,
+    "stock": stock,
+}
 JUMP_SECONDS_MAX: Final = 12 * HOUR
 FINISH_SECONDS_MAX: Final = 2 * DAY
 """Once nothing is in its way, a job finishes within this time."""
@@ -56,6 +72,7 @@ class AppProcess(Process):
     """A process that has run the application's source. Other threads run only around its commits."""
 
     sim: Any
+    _watcher: Any = None
 
     def __init__(self, world: World, release: Release) -> None:
         self.sim, self.release = world, release
@@ -65,19 +82,22 @@ class AppProcess(Process):
         self.closed_reason = None
         self.killed_at, self.silent_until = math.inf, -1
         application = world.application
-        periods: dict[str, Any] = {}
+        options: dict[str, Any] = {}
         if application.retention:
-            periods = {"retention": application.retention, "forget_after": FORGET_SECONDS}
+            options = {"retention": application.retention, "forget_after": FORGET_SECONDS}
+        if application.has_events:
+            options |= {"state": stock.REDUCER, "operation": Pack | Ship | Fulfil | stock.Moved}
         self.app = journal.App(
-            self.location, concurrency=application.concurrency, clock=world.now, logger=SILENT_LOGGER, **periods
+            self.location, concurrency=application.concurrency, clock=world.now, logger=SILENT_LOGGER, **options
         )
         provider = SimpleNamespace(request=self._request, work=world.sleep, work_async=asyncio.sleep)
         self.names: dict[str, Any] = {**IMPORTS, "app": self.app, "provider": provider, "release": release}
+        self.names["audit"] = world.rules.events
         exec(world.code, self.names)
         for callee in application.callees:
             self.names[callee.name] = self._noting(callee.name, self.names[callee.name])
-        self.handlers = [name for name in release.handlers or world.rules.handlers if name in self.names]
-        self.app._opener.get()
+        self.handlers = [name for name in release.handlers or world.declared if name in self.names]
+        self._watcher = self.app._opener.get().handle.watcher
         self._stack = contextlib.ExitStack()
 
     def start_worker(self) -> None:
@@ -137,6 +157,8 @@ class AppProcess(Process):
                 if isinstance(result, Receipt):
                     self.sim.committed(result.write.records)
         pause()
+        if self._watcher:
+            self._watcher.committed(writes)
 
 
 class World(JumpingScheduler):
@@ -150,6 +172,9 @@ class World(JumpingScheduler):
         self.processes: list[AppProcess] = []
         self.workers: list[AppProcess] = []
         self.rules = Rules(self)
+        self.declared = list(self.rules.handlers)
+        if application.has_read_model:
+            self.declared.append(READ_MODEL)
         self.stalled_until = self.changed_at = 0.0
         self._commits = self._clock_error_max = 0
         self._stalls: dict[int, int] = {}
@@ -183,6 +208,7 @@ class World(JumpingScheduler):
             if self.threads or asyncio.all_tasks(self.loop):
                 self.move_to(self.time + HOUR)
         self.loop.close()
+        self.rules.events.close()
         self.trace = trace
 
     def log(self, text: str) -> None:
@@ -208,7 +234,7 @@ class World(JumpingScheduler):
 
     def committed(self, records: Sequence[Any]) -> None:
         self.changed_at = self.time
-        self.rules.observe(records)
+        self.rules.observe(records, self.store.head())
 
     def _start_worker(self, release: Release) -> None:
         process = AppProcess(self, release)
@@ -262,12 +288,30 @@ class World(JumpingScheduler):
     def submit(self, handler: str, order: Order) -> None:
         is_known = order.id in self.rules.jobs
         self.rules.orders[order.id] = order
+        if handler in self.application.reactions:
+            self._place(handler, order)
+            return
         self._any_process().names[handler].submit(order, id=order.id)
         self.rules.require(is_known or order.id in self.rules.jobs, "a new or forgotten ID makes a job", order.id)
 
+    def _place(self, handler: str, order: Order) -> None:
+        """Execute a command, and retry it. An event's ID is never forgotten, so each round has its own keys."""
+        for _ in range(2):
+            is_retry = order.id in self.rules.events.stored
+            key = f"{order.id}.{self.rules.round}"
+            events: Any = self._any_process().app.journal.execute(place, handler, order, key=key)
+            self.rules.events.note_result(order.id, events, is_retry=is_retry)
+
+    def rebuild(self) -> None:
+        """Rebuild the read model in a thread, because a worker may be using its database."""
+        thread = Thread(self, self._separate_process().names[READ_MODEL].rebuild)
+        self.run(0)
+        while not thread.dead:
+            self.run(POLL_SECONDS)
+
     def _send(self, job: Job, number: int) -> bool:
         try:
-            handle = self._any_process().names[job.handler.name].job(job.id)
+            handle = self._any_process().names[job.handler.name].job(job.op_id)
             return bool(handle.deliver("answer", "yes", id=str(number)))
         except journal.errors.JobNotFoundError:
             return False
@@ -280,7 +324,7 @@ class World(JumpingScheduler):
         """Cancel a job from a process whose commits are slow, so that workers act between them."""
         self.run(0)
         if job := self.rules.jobs.get(job_id):
-            handle = self._separate_process().names[job.handler.name].job(job_id)
+            handle = self._separate_process().names[job.handler.name].job(job.op_id)
             self._is_slow = True
             with contextlib.suppress(journal.errors.JobNotFoundError), self.rules.cancelling(job, children=children):
                 handle.cancel(children=children)
@@ -301,7 +345,7 @@ class World(JumpingScheduler):
         """End the outage, and retry the parked jobs."""
         self.rules.is_provider_down = False
         for job in [job for job in self.rules.jobs.values() if job.status == "parked"]:
-            self.admin().retry(job.handler.name, job.id, **OPERATOR)
+            self.admin().retry(job.handler.name, job.op_id, **OPERATOR)
 
     def stall(self, seconds: int, commits: int) -> None:
         """Let workers make some more commits, and then make their commits wait."""
@@ -338,11 +382,11 @@ class World(JumpingScheduler):
             self.set_clock(0)
         for name, (kind, _) in list(self.rules.paused.items()):
             self.resume(kind, name)
-        if not any(set(process.handlers) == set(self.rules.handlers) for process in self.workers):
+        if not any(set(process.handlers) == set(self.declared) for process in self.workers):
             self.deploy((None,), 0, True)
         start = self.time
         self.run(POLL_SECONDS)
-        while (jobs := self.rules.unfinished()) or self.time < self.rules.watched_until:
+        while (jobs := self.rules.unfinished()) or self.rules.events.backlog() or self.time < self.rules.watched_until:
             oldest = min((job.submitted_at for job in jobs), default=self.time)
             end = max(start, oldest) + FINISH_SECONDS_MAX
             self.rules.require(self.time < end, "every job finishes", *jobs)
