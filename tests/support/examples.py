@@ -63,9 +63,11 @@ class Example(contextlib.ExitStack):
         environment: The environment variables with which the workers import the service.
         events: How often the providers saw each event and description.
         planned: The kills to make, one after another. `wait_until_idle` replaces the killed workers.
+        shares_clock: Whether the workers get the clock, through `App.override`. Otherwise they run as in production.
     """
 
     providers: Any
+    shares_clock = True
 
     def __init__(self, module: str, location: str | os.PathLike[str], workers: int, clock: SharedClock) -> None:
         super().__init__()
@@ -172,7 +174,8 @@ class Example(contextlib.ExitStack):
         reader, writer = self._context.Pipe(duplex=False)
         with reader:
             with writer:
-                arguments = (self._module, self.environment, self._socket, self.clock, writer)
+                clock = self.clock if self.shares_clock else None
+                arguments = (self._module, self.environment, self._socket, clock, writer)
                 worker = self._context.Process(target=_serve, args=arguments)
                 worker.start()
             self.workers.append(worker)
@@ -204,7 +207,9 @@ def _uses_port(worker: BaseProcess, port: int) -> bool:
         return False
 
 
-def _serve(module: str, environment: dict[str, str], listener: socket.socket, clock: SharedClock, ready: Any) -> None:
+def _serve(
+    module: str, environment: dict[str, str], listener: socket.socket, clock: SharedClock | None, ready: Any
+) -> None:
     os.environ.update(environment)
     service = importlib.import_module(module)
 
@@ -213,7 +218,7 @@ def _serve(module: str, environment: dict[str, str], listener: socket.socket, cl
             ready.send(None)
             await super().main_loop()
 
-    with service.app.override(environment["JOURNAL_URL"], clock=clock):
+    with service.app.override(environment["JOURNAL_URL"], clock=clock) if clock else contextlib.nullcontext():
         Server(uvicorn.Config(service.api, log_level="warning", ws="none")).run([listener])
 
 

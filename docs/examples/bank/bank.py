@@ -1,32 +1,29 @@
-"""A bank whose events, receipts and jobs share one journal."""
+"""An event-sourced bank: two commands, two reactions and a read model."""
 
 import smtplib
-from asyncio import TaskGroup, to_thread
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import sqlite3
+from contextlib import closing
 from email.message import EmailMessage
-from functools import partial
 from os import environ
 from typing import Annotated
 
 from accounts import Account, Credited, Debited, Event, Opened, evolve
-from fastapi import FastAPI, HTTPException, Request
+from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
-from pydantic import BaseModel, Field
-from statements import Statements
+from pydantic import BaseModel, Field, NonNegativeInt
 
-from journal import App, Committed, IdentityConflictError, Intent, Reducer, SequenceConflictError, Transaction
+from journal import App, Committed, Reducer, Refused, Transaction
 from journal.contrib import smtp
+from journal.errors import EffectFailedError, IdentityConflictError, InvalidCursorError, SequenceConflictError
 
-app = App(environ.get("JOURNAL_URL", "bank.journal"), operation=Event, state=Reducer(Account, evolve, Account))
-j = app.journal_async
-statements = Statements(environ.get("STATEMENTS_PATH", "bank.sqlite"))
+accounts = Reducer(Account, evolve, Account, prefix="account-", events=Event)
+app = App(environ.get("JOURNAL_URL", "bank.journal"), state=accounts)
 
-# A consumer never skips an event, so accept only values that the mail server and SQLite can take.
+# Commands
+
+# A read model never skips an event, so accept only values that SQLite can store.
 Name = Annotated[str, Field(pattern=r"^[\w-]{1,40}$")]
-Email = Annotated[
-    str, Field(pattern=r"^[a-z0-9_+-]+(\.[a-z0-9_+-]+)*@([a-z0-9-]{1,63}\.)+[a-z]{2,63}$", max_length=254)
-]
+Email = Annotated[str, Field(pattern=r"^[\w.+-]+@[\w.-]+$", max_length=254)]
 Cents = Annotated[int, Field(gt=0, lt=10**12)]
 
 
@@ -43,50 +40,103 @@ class Transfer(BaseModel):
     cents: Cents
 
 
-async def send_mail(address: str, subject: str, text: str) -> str:
+def open_account(tx: Transaction, customer: Customer) -> None:
+    stream = accounts.stream(customer.name)
+    if tx.load(stream).email:
+        raise Refused("this account exists")
+    tx.append(stream, Opened(customer.cents, customer.email))
+
+
+def move_money(tx: Transaction, transfer: Transfer) -> None:
+    source = accounts.stream(transfer.source)
+    target = accounts.stream(transfer.target)
+    if source == target or not tx.load(target).email:
+        raise Refused("the target must be another open account")
+    account = tx.load(source)
+    if account.balance < transfer.cents:
+        raise Refused("insufficient funds")
+    tx.append(source, Debited(-transfer.cents, transfer.target, account.email))
+    tx.append(target, Credited(transfer.cents, transfer.source))
+
+
+# Reactions
+
+
+@app.effect(match=["address"], permanent=smtplib.SMTPRecipientsRefused, on_uncertain="continue")
+def mail(address: str, subject: str, text: str) -> str:
     message = EmailMessage()
     message["From"] = "bank@example.org"
     message["To"] = address
     message["Subject"] = subject
     message.set_content(text)
-    return await to_thread(smtp.send, lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
+    return smtp.send(lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
 
 
-@app.effect(on_uncertain="continue")
-async def greet(customer: Customer) -> str:
-    return await send_mail(customer.email, f"Welcome {customer.name}", "Your account is open.")
+@app.handler(on=Opened, permanent=EffectFailedError)
+def welcome(event: Committed[Opened]) -> None:
+    name = event.stream.removeprefix(accounts.prefix)
+    mail(event.operation.email, f"Welcome {name}", "Your account is open.")
 
 
-@app.handler
-async def welcome(customer: Customer) -> None:
-    await greet(customer)
+@app.handler(on=Debited, permanent=EffectFailedError)
+def receipt(event: Committed[Debited]) -> None:
+    debit = event.operation
+    mail(debit.receipt_to, f"Receipt {event.op_id}", f"You sent {-debit.cents} cents to {debit.target}.")
 
 
-def receipts(committed: Committed[Event]) -> list[Intent]:
-    event = committed.operation
-    if not isinstance(event, Debited):
-        return []
-    text = f"You sent {-event.cents} cents to {event.target}."
-    send = partial(send_mail, event.receipt_to, f"Receipt {committed.op_id}", text)
-    # SMTP has no lookup. With one that returns None, an interrupted mail becomes uncertain and is not sent again.
-    return [Intent(committed.effect_key("receipt"), send, reconcile=lambda _signal: None, grace=0)]
+# Read model
+
+TABLES = [
+    "DROP TABLE IF EXISTS lines",
+    "CREATE TABLE lines (stream text, position bigint, id text, cents bigint)",
+    "CREATE INDEX lines_by_stream ON lines (stream, position)",
+]
 
 
-@asynccontextmanager
-async def lifespan(_api: FastAPI) -> AsyncIterator[None]:
-    apply = partial(to_thread, statements.apply)
-    checkpoint = partial(to_thread, statements.checkpoint)
-    async with app.worker_async(), TaskGroup() as tasks:
-        consumers = [
-            tasks.create_task(j.consume("receipts", intents=receipts, start="beginning", on_uncertain="accept")),
-            tasks.create_task(j.project("statements", apply=apply, checkpoint=checkpoint)),
-        ]
-        yield
-        for consumer in consumers:
-            consumer.cancel()
+def connect() -> sqlite3.Connection:
+    return sqlite3.connect(environ.get("STATEMENTS_PATH", "bank.sqlite"), timeout=30)
 
 
-api = FastAPI(lifespan=lifespan)
+@app.read_model(connect, reset=TABLES)
+def statements(db: sqlite3.Connection, event: Committed[Event]) -> None:
+    line = (event.stream, event.position, event.op_id, event.operation.cents)
+    db.execute("INSERT INTO lines VALUES (?, ?, ?, ?)", line)
+
+
+# HTTP
+
+api = FastAPI(lifespan=app.lifespan)
+
+
+@api.post("/accounts")
+async def post_account(customer: Customer) -> dict[str, int]:
+    (opened,) = await app.journal_async.execute(open_account, customer, key=f"open:{customer.name}")
+    return {"position": opened.position}
+
+
+@api.post("/transfers")
+async def post_transfer(transfer: Transfer) -> dict[str, int]:
+    # With authentication, put the user's ID in front of the key.
+    _, credited = await app.journal_async.execute(move_money, transfer, key=transfer.id)
+    return {"position": credited.position}
+
+
+async def wait_for_statements(position: NonNegativeInt | None = None) -> None:
+    await statements.wait_async(position)
+
+
+@api.get("/statements/{name}", dependencies=[Depends(wait_for_statements)])
+def get_statement(name: Name) -> dict[str, object]:
+    query = "SELECT id, cents FROM lines WHERE stream = ? ORDER BY position"
+    with closing(connect()) as db:
+        lines = db.execute(query, [accounts.stream(name)]).fetchall()
+    return {"balance": sum(cents for _, cents in lines), "lines": lines}
+
+
+@api.exception_handler(Refused)
+@api.exception_handler(InvalidCursorError)
+async def refuse(_request: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": str(error)}, 422)
 
 
 @api.exception_handler(IdentityConflictError)
@@ -94,48 +144,7 @@ async def refuse_reused_id(_request: Request, _error: Exception) -> JSONResponse
     return JSONResponse({"detail": "another request has used this name or ID"}, 409)
 
 
-@api.post("/accounts")
-async def open_account(customer: Customer) -> dict[str, int]:
-    event = Opened(customer.cents, customer.email)
-    opened, _ = await j.append_across([(f"account-{customer.name}", "open", event), (welcome, customer.name, customer)])
-    return {"position": opened.position}
-
-
-def move_money(tx: Transaction, transfer: Transfer) -> None:
-    source = f"account-{transfer.source}"
-    target = f"account-{transfer.target}"
-    if source == target or not tx.load(target).email:
-        raise HTTPException(422, "the target must be another open account")
-    account = tx.load(source)
-    if account.balance < transfer.cents:
-        raise HTTPException(402, "insufficient funds")
-    tx.append(source, Debited(-transfer.cents, transfer.target, account.email))
-    tx.append(target, Credited(transfer.cents, transfer.source))
-
-
-@api.post("/transfers")
-async def make_transfer(transfer: Transfer) -> dict[str, int]:
-    try:
-        # With authentication, put the user's ID in front of the key.
-        _, credited = await j.execute(move_money, transfer, key=transfer.id)
-    except SequenceConflictError as error:
-        raise HTTPException(503, "the account is busy; send the request again") from error
-    return {"position": credited.position}
-
-
-@api.get("/statements/{name}")
-async def read_statement(name: str, position: int = 0) -> dict[str, object]:
-    try:
-        await j.wait_for_cursor("statements", position)
-    except TimeoutError as error:
-        raise HTTPException(503, "the statements are behind; send the request again") from error
-    lines = await to_thread(statements.lines, f"account-{name}")
-    return {"balance": sum(cents for _, cents in lines), "lines": lines}
-
-
-@api.post("/rebuild", status_code=202)
-async def rebuild_statements() -> None:
-    if await j.floor():
-        raise HTTPException(409, "events were compacted, so the statements cannot be rebuilt")
-    await to_thread(statements.clear)
-    await j.save_cursor("statements", 0)
+@api.exception_handler(SequenceConflictError)
+@api.exception_handler(TimeoutError)
+async def ask_to_retry(_request: Request, _error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": "the bank is busy; send the request again"}, 503)

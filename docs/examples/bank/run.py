@@ -2,15 +2,25 @@
 
 import os
 import sys
+from typing import Any
 
 import uvicorn
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Debugging
 
+
+class Mailbox(Debugging):
+    async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        if address.endswith(".invalid"):
+            return "550 no such mailbox"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+
 if __name__ == "__main__":
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
     smtp_port = int(sys.argv[2]) if sys.argv[2:] else 8025
-    mail_server = Controller(Debugging(sys.stderr), "127.0.0.1", smtp_port, ready_timeout=60)
+    mail_server = Controller(Mailbox(sys.stderr), "127.0.0.1", smtp_port, ready_timeout=60)
     mail_server.start()
     os.environ["SMTP_HOST"] = f"127.0.0.1:{smtp_port}"
     uvicorn.run("bank:api", port=port, workers=2, timeout_worker_healthcheck=60)

@@ -1,4 +1,4 @@
-"""Run the bank example through kills, freezes, rebuilds and, on PostgreSQL, synchronous failovers."""
+"""Run the bank example through kills, freezes, rebuilds, deployments and, on PostgreSQL, synchronous failovers."""
 
 import argparse
 import tempfile

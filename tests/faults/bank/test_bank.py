@@ -9,7 +9,7 @@ from tests.faults.bank.campaign import Bank, run
 pytestmark = pytest.mark.slow
 
 
-def test_bank_survives_kills_freezes_and_a_rebuild_on_lmdb(tmp_path: Path) -> None:
+def test_bank_survives_kills_freezes_rebuilds_and_deployments_on_lmdb(tmp_path: Path) -> None:
     run(tmp_path, "lmdb", kills=6)
 
 
@@ -19,16 +19,16 @@ def test_bank_also_survives_a_synchronous_failover_on_postgres(tmp_path: Path) -
 
 
 @pytest.mark.slow(nightly=True)
-def test_receipt_without_a_lookup_fails_the_checks(tmp_path: Path) -> None:
-    with Bank(tmp_path, str(tmp_path / "journal"), bug="has-no-lookup") as bank:
+def test_mail_that_is_declared_idempotent_fails_the_checks(tmp_path: Path) -> None:
+    with Bank(tmp_path, str(tmp_path / "journal"), bug="resends-mail") as bank:
         bank.crash("after-receipt")
         with pytest.raises(AssertionError, match="sent twice"):
             bank.check()
 
 
 @pytest.mark.slow(nightly=True)
-def test_read_model_that_accepts_any_checkpoint_fails_the_checks(tmp_path: Path) -> None:
-    with Bank(tmp_path, str(tmp_path / "journal"), bug="accepts-any-checkpoint") as bank:
-        bank.rebuild_during_apply()
-        with pytest.raises(AssertionError, match="wrong read model"):
+def test_read_model_that_commits_each_debit_fails_the_checks(tmp_path: Path) -> None:
+    with Bank(tmp_path, str(tmp_path / "journal"), bug="commits-debit") as bank:
+        bank.freeze("mid-transfer")
+        with pytest.raises(AssertionError, match="half a transfer"):
             bank.check()

@@ -1,7 +1,9 @@
 """The bank example, started as its page describes. tests/faults/bank runs it with faults."""
 
+import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import httpx
@@ -9,6 +11,9 @@ import httpx
 import journal
 from tests.conftest import ROOT
 from tests.support.postgres import free_port
+from tests.support.threads import wait_until
+
+STATEMENT = {"balance": 500, "lines": [["open:bob", 100], ["rent", 400]]}
 
 
 def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path) -> None:
@@ -27,6 +32,9 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
             use_bank(client)
             subjects = (line.strip() for line in process.stderr if line.startswith("Subject"))
             mails = {next(subjects) for _ in range(3)}
+            assert rebuild(tmp_path).returncode == 0
+            assert client.get("/statements/bob").json() == STATEMENT
+            check_refused_mails_fail(tmp_path)
             check_rebuild_is_refused_after_compaction(client, tmp_path)
         finally:
             process.terminate()
@@ -37,13 +45,25 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
     assert "Traceback" not in shutdown
 
 
+def rebuild(directory: Path) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "journal", "rebuild", "bank:app", "statements"]
+    environment = os.environ | {"PYTHONPATH": str(ROOT / "docs/examples/bank")}
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+
+
+def check_refused_mails_fail(directory: Path) -> None:
+    refused = {"account-cat/1/open:cat", "account-cat/1/tip"}
+    with closing(journal.App(directory / "bank.journal")) as app:
+        wait_until(lambda: {job.id for job in app.jobs(status="failed")} == refused)
+
+
 def check_rebuild_is_refused_after_compaction(client: httpx.Client, directory: Path) -> None:
     with journal.open(directory / "bank.journal") as j:
-        j.compact(
-            "account-ann", next(j.read(stream="account-ann")).position, past_cursors=["receipts"], past_state=True
-        )
+        j.compact("account-ann", next(j.read(stream="account-ann")).position, past_state=True)
 
-    assert client.post("/rebuild").status_code == 409
+    refusal = rebuild(directory)
+    assert refusal.returncode != 0
+    assert "compact" in refusal.stderr
     assert client.get("/statements/bob").json()["balance"] == 500
 
 
@@ -54,15 +74,17 @@ def use_bank(client: httpx.Client) -> None:
         client.post("/accounts", json=customer).raise_for_status()
     assert client.post("/accounts", json=bob | {"name": "ann"}).status_code == 409
 
+    # The mail server refuses this receipt, which comes before Ann's.
+    client.post("/accounts", json={"name": "cat", "email": "cat@example.invalid", "cents": 1}).raise_for_status()
+    client.post("/transfers", json={"id": "tip", "source": "cat", "target": "ann", "cents": 1}).raise_for_status()
+
     rent = {"id": "rent", "source": "ann", "target": "bob", "cents": 400}
     written = client.post("/transfers", json=rent).raise_for_status().json()
     assert client.post("/transfers", json=rent).json() == written
-    assert client.post("/transfers", json=rent | {"id": "more"}).status_code == 402
+    assert client.post("/transfers", json=rent | {"id": "more"}).json() == {"detail": "insufficient funds"}
     assert client.post("/transfers", json=rent | {"cents": 900}).status_code == 409
     assert client.post("/transfers", json=rent | {"source": "bob", "target": "ann"}).status_code == 409
     assert client.post("/transfers", json=rent | {"id": "gift", "target": "eve"}).status_code == 422
 
-    statement = {"balance": 500, "lines": [["open", 100], ["rent", 400]]}
-    assert client.get("/statements/bob", params=written).json() == statement
-    client.post("/rebuild").raise_for_status()
-    assert client.get("/statements/bob", params=written).json() == statement
+    assert client.get("/statements/bob", params=written).json() == STATEMENT
+    assert client.get("/statements/bob", params={"position": 10**9}).status_code == 422
