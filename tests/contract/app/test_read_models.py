@@ -323,3 +323,15 @@ def test_recover_applies_the_events_of_a_chain_of_reactions(shop: Shop) -> None:
     app.journal.execute(sell, 1, key="first")
     app.recover()
     assert shop.rows() == [1, 2, 3]
+
+
+def test_reset_can_be_a_function(shop: Shop) -> None:
+    def reset(db: sqlite3.Connection) -> None:
+        for statement in RESET:
+            db.execute(statement)
+
+    sales = shop.app.read_model(shop.connect, reset=reset)(insert)
+    with shop.app.worker():
+        sales.wait(shop.sell(1, 2))
+        sales.rebuild()
+    assert shop.rows() == [1, 2]

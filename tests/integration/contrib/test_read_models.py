@@ -13,6 +13,7 @@ from typing import Any
 
 import psycopg
 import pytest
+from psycopg_pool import ConnectionPool
 from sqlalchemy import NullPool, create_engine, insert, select
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, sessionmaker
@@ -191,3 +192,14 @@ def test_commands_rebuild_and_run_a_read_model(on_sqlite: Database, tmp_path: Pa
                 wait_until(lambda: on_sqlite.rows() == [1, 2])
             finally:
                 worker.terminate()
+
+
+def test_connection_returns_to_its_pool(app: App, on_postgres: Database) -> None:
+    with ConnectionPool(kwargs=on_postgres.options, min_size=1, open=True) as pool:
+        declare = app.read_model(pool.connection, reset=STATEMENTS, name="sales")
+        declare(lambda db, event: add_with_sql(db, event.operation))
+        for cents in (1, 2):
+            app.journal.append("till", cents, op_id=str(cents))
+            app.recover()
+        assert pool.get_stats()["connections_num"] == 1
+    assert on_postgres.rows() == [1, 2]
