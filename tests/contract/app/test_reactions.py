@@ -1,8 +1,10 @@
 """Handlers with `on=`, which get a job for each event of some types."""
 
+import contextlib
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, make_dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -380,3 +382,81 @@ def test_fast_forward_follows_reactions_across_a_sleep(isolate_app: Callable[...
     fast_forward(app, clock)
 
     assert set(seen) == {"expired"}
+
+
+def test_save_cursor_only_moves_a_reaction_forward(new_app: NewApp) -> None:
+    app, seen = deploy(new_app)
+    passed, _ = app.journal.append_all("order-1", [("passed", Placed(1)), ("next", Placed(1))])
+    app.journal.save_cursor("on/mail", passed.position)
+    for position, stream in [(0, None), (passed.position, "order-2")]:
+        with pytest.raises(ValueError, match="only moves forward"):
+            app.journal.save_cursor("on/mail", position, stream=stream)
+    app.recover()
+
+    assert seen == ["next"]
+
+
+def test_hook_may_read_events_although_the_reaction_may_not(new_app: NewApp) -> None:
+    app = new_app()
+    seen = record(app, Placed)
+    app.handler(on=Placed, name="reader")(lambda event: len(list(app.journal.read(event.stream))))
+
+    @app.around_job
+    @contextlib.contextmanager
+    def audit(_: object) -> Iterator[None]:
+        app.journal.read("order-1")
+        yield
+        app.journal.read("order-1")
+
+    app.journal.append("order-1", Placed(1), op_id="a")
+
+    assert (app.recover().parked, seen) == (1, ["a"])
+
+
+def test_command_that_a_restore_lost_leads_to_the_same_keys(new_app: NewApp, tmp_path: Path) -> None:
+    app = new_app()
+    sent, found = [], []
+
+    def close(tx: journal.Transaction, order: str) -> None:
+        tx.append(order, Paid())
+
+    def send(event: Committed[Paid]) -> None:
+        sent.append(journal.current_attempt().key)
+
+    plain = app.effect(name="plain", idempotent=True)(send)
+    shared = app.effect(name="shared", idempotent=True, once_per=lambda event: (event.stream, event.op_id))(send)
+
+    @app.handler(on=Placed)
+    def pay(event: Committed[Placed]) -> None:
+        app.journal.execute(close, event.stream)
+
+    @app.handler(on=Paid)
+    def mail(event: Committed[Paid]) -> None:
+        found.append(event)
+        plain(event)
+        shared(event)
+
+    app.journal.append("order-1", Placed(1), op_id="a")
+    app.journal.backup(tmp_path / "copy")
+    assert app.recover().completed == 2
+    with app.override(tmp_path / "copy"):
+        app.journal.confirm_restored()
+        assert app.recover().completed == 2
+
+    assert found[0].position != found[-1].position
+    assert sent[:2] == sent[2:]
+
+
+def test_once_per_cannot_return_an_event(new_app: NewApp) -> None:
+    app = new_app()
+    sent = []
+
+    @app.effect(once_per=lambda event: event)
+    def send(event: Committed[Placed]) -> None:
+        sent.append(event)
+
+    mail = app.handler(on=Placed, name="mail", retry=Retry(attempts=1))(lambda event: send(event=event))
+    event = app.journal.append("order-1", Placed(1), op_id="a")
+
+    assert (app.recover().parked, sent) == (1, [])
+    assert "Committed" in str(mail.job(event).info().error)
