@@ -197,7 +197,7 @@ def test_imported_events_are_passed_without_decoding(new_app: NewApp) -> None:
 
 def test_changed_types_park_unfinished_jobs_and_skip_passed_events(new_app: NewApp) -> None:
     app = new_app()
-    mail = app.handler(on=Placed, name="mail")(lambda _: None)
+    mail: Any = app.handler(on=Placed, name="mail")(lambda _: None)
     paid, placed = app.journal.append_all("order-1", [("paid", Paid()), ("placed", Placed(1))])
     assert mail.job(placed).info().status == "pending"
     with pytest.raises(errors.JobNotFoundError):
@@ -239,7 +239,7 @@ def test_message_in_a_transaction_reaches_a_job_that_was_not_relayed(empty_postg
 
 def test_each_event_has_its_own_job_id(new_app: NewApp) -> None:
     app = new_app()
-    mail = app.handler(on=Placed, name="mail", labels=lambda event: {"order": event.stream})(lambda _: None)
+    mail: Any = app.handler(on=Placed, name="mail", labels=lambda event: {"order": event.stream})(lambda _: None)
     names = [("a", "x" * 4096), ("a/1", "b"), ("a%2F1", "b"), ("a", "1/b")]
     events = [app.journal.append(stream, Placed(1), op_id=op_id) for stream, op_id in names]
     assert app.recover().completed == 4
@@ -344,7 +344,7 @@ def test_mistakes_raise_by_the_first_use(new_app: NewApp) -> None:
     with pytest.raises(TypeError, match="annotate its argument as Committed"):
         new_app().handler(on=Placed)(bare).job("a").info()
     with pytest.raises(TypeError, match="only events create its jobs"):
-        new_app().handler(on=Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")
+        new_app().handler(on=Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")  # type: ignore[call-overload]  # the mistake
     new_app().journal.append("on/mail", Paid(), op_id="a")
     with pytest.raises(ValueError, match="has events or another handler"):
         deploy(new_app, start="end")

@@ -18,8 +18,8 @@ from tests.support.threads import wait_until
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
 
 
-def insert(db: sqlite3.Connection, event: Committed) -> None:
-    db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
+def insert(db: sqlite3.Connection, event: Committed) -> object:
+    return db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
 
 
 @dataclass
@@ -276,7 +276,7 @@ def test_replaced_database_is_not_taken_for_current(shop: Shop) -> None:
 
 def test_stopping_waits_for_the_current_page(shop: Shop) -> None:
     has_entered, may_end = threading.Event(), threading.Event()
-    shop.deploy(lambda db, event: (has_entered.set(), may_end.wait(), insert(db, event)))
+    shop.deploy(lambda db, event: (has_entered.set(), may_end.wait(), insert(db, event)))  # type: ignore[func-returns-value]  # a sequence of calls
     shop.sell(1)
     admin = Admin(shop.app.journal)
 
