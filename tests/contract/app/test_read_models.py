@@ -13,7 +13,7 @@ from journal import App, Committed, Retry, Transaction
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
 from journal.errors import CompactedCursorError, InvalidCursorError
-from tests.support.threads import wait_until
+from tests.support.threads import BlockingStub, wait_until
 
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
 
@@ -335,3 +335,34 @@ def test_reset_can_be_a_function(shop: Shop) -> None:
         sales.wait(shop.sell(1, 2))
         sales.rebuild()
     assert shop.rows() == [1, 2]
+
+
+def test_progress_from_before_a_rebuild_does_not_release_its_events(shop: Shop) -> None:
+    after_commit: list[Any] = []
+
+    class Connection(sqlite3.Connection):
+        def close(self) -> None:
+            super().close()
+            if after_commit:
+                after_commit.pop()()
+
+    def apply(db: sqlite3.Connection, event: Committed) -> None:
+        if event.operation == 300:
+            if block.count:
+                raise ZeroDivisionError
+            after_commit.append(block)
+
+    block = BlockingStub()
+    sales = shop.app.read_model(lambda: sqlite3.connect(shop.database, factory=Connection), reset=RESET, name="sales")(
+        apply
+    )
+    shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(300)])
+    last = shop.sell(300)
+    with ThreadPoolExecutor() as pool:
+        earlier = pool.submit(sales.rebuild)
+        block.wait_until_entered()
+        with pytest.raises(ZeroDivisionError):
+            sales.rebuild()
+        block.open()
+        earlier.result()
+    assert Admin(shop.app.journal).status().cursors[0].cursor < last
