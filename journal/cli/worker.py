@@ -11,6 +11,7 @@ import typer
 
 from journal import App
 from journal._core.reports.causes import mask_varying
+from journal._support.redaction import error_text
 from journal.app.read_models.model import ReadModel
 from journal.app.worker.process import stop_signals
 from journal.cli.common import (
@@ -108,8 +109,13 @@ def rebuild(
     opener = import_app(target)._opener  # noqa: SLF001 - private to users
     if name not in opener.registry.read_models:
         fail(f"{target} has no read model named {name!r}; it has {sorted(opener.registry.read_models) or 'none'}")
-    with handle_errors(TypeError), progress(f"rebuilding {name}", hidden=as_json) as on_progress:
-        ReadModel(opener, name)._rebuild(on_progress)  # noqa: SLF001 - `rebuild` reports no progress
+    with handle_errors(TypeError):
+        redact = opener.get().ctx.redact
+    try:
+        with progress(f"rebuilding {name}", hidden=as_json) as on_progress:
+            ReadModel(opener, name)._rebuild(on_progress)  # noqa: SLF001 - `rebuild` reports no progress
+    except Exception as error:  # noqa: BLE001 - the read model's functions can raise anything
+        fail("; ".join([error_text(error, redact), *getattr(error, "__notes__", ())]))
     print_report(f"rebuilt read model {name!r}", as_json, event="rebuilt", name=name)
 
 

@@ -12,7 +12,7 @@ import pytest
 from journal import App, Committed, Retry, Transaction
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
-from journal.errors import CompactedCursorError, InvalidCursorError
+from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError
 from tests.support.threads import BlockingStub, wait_until
 
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
@@ -236,7 +236,7 @@ def test_rename_and_its_rollback_count_no_event_twice(shop: Shop) -> None:
     shop.deploy().rebuild()
     shop.sell(1)
     shop.deploy(name="turnover")
-    with pytest.raises(ValueError, match="undeclared read model 'sales'"):
+    with pytest.raises(ValueError, match=r"undeclared read model 'sales'.*'turnover', delete that cursor"):
         shop.app.recover()
     shop.app.journal.delete_cursor("sales")
     shop.app.recover()
@@ -366,3 +366,12 @@ def test_progress_from_before_a_rebuild_does_not_release_its_events(shop: Shop) 
         block.open()
         earlier.result()
     assert Admin(shop.app.journal).status().cursors[0].cursor < last
+
+
+def test_erasure_names_the_remedy_for_a_failing_read_model(shop: Shop) -> None:
+    shop.deploy(lambda db, event: 1 / 0)
+    shop.sell(1)
+    with pytest.raises(ZeroDivisionError):
+        shop.app.recover()
+    with pytest.raises(InvalidCompactionError, match="failing read model, deploy a fix"):
+        Admin(shop.app.journal).erase_stream("till", actor="eve", reason="asked")

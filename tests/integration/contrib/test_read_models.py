@@ -203,3 +203,14 @@ def test_connection_returns_to_its_pool(app: App, on_postgres: Database) -> None
             app.recover()
         assert pool.get_stats()["connections_num"] == 1
     assert on_postgres.rows() == [1, 2]
+
+
+def test_rebuild_command_names_the_failing_event(on_sqlite: Database, tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(PROGRAM)
+    with contextlib.closing(App(tmp_path / "shop.journal")) as app:
+        app.journal.append("till", {"not": "a number"}, op_id="a")
+    command = [sys.executable, "-m", "journal", "rebuild", "shop:app", "sales"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    (line,) = result.stderr.splitlines()
+    assert result.returncode == 2
+    assert "event 'a' of stream 'till'" in line
