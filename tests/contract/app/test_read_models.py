@@ -13,6 +13,7 @@ from journal import App, Committed, Retry, Transaction
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError
+from tests.support.stubs import Clock
 from tests.support.threads import BlockingStub, wait_until
 
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
@@ -375,3 +376,19 @@ def test_erasure_names_the_remedy_for_a_failing_read_model(shop: Shop) -> None:
         shop.app.recover()
     with pytest.raises(InvalidCompactionError, match="failing read model, deploy a fix"):
         Admin(shop.app.journal).erase_stream("till", actor="eve", reason="asked")
+
+
+def test_function_that_does_not_return_is_reported_as_hung(shop: Shop, clock: Clock) -> None:
+    shop.app = App(shop.location, clock=clock)
+    block = BlockingStub()
+    shop.app.read_model(shop.connect, reset=RESET, name="sales")(lambda db, event: block())
+    shop.sell(1)
+    admin = Admin(shop.app.journal)
+    with shop.app.worker():
+        try:
+            block.wait_until_entered()
+            assert not admin.status().cursors[0].is_stuck
+            clock.advance(3601 * 10**9)
+            wait_until(lambda: admin.status().cursors[0].reason == "hung")
+        finally:
+            block.open()
