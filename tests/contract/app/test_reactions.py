@@ -173,12 +173,14 @@ def test_event_whose_upcast_raised_is_handled_after_the_fix(new_app: NewApp, pat
     app = new_app(operation=Placed | Paid, upcast={"Expired": lambda old: Placed(old["cents"])})
     seen = record(app, Placed, start="beginning")
     app.journal.append("order-1", Placed(1), op_id="later")
-    assert (app.recover().parked, seen) == (1, ["later"])
+    with pytest.raises(errors.InvalidOperationError, match="upcast"):
+        app.recover()
+    assert (list(app.jobs()), seen) == ([], [])
 
     app = new_app(operation=Placed | Paid, upcast={"Expired": lambda _: Placed(0)})
     seen = record(app, Placed)
     app.recover()
-    assert seen == ["foreign"]
+    assert sorted(seen) == ["foreign", "later"]
 
 
 def test_imported_events_are_passed_without_decoding(new_app: NewApp) -> None:
