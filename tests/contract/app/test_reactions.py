@@ -139,6 +139,7 @@ def test_invalid_event_holds_up_only_jobs_that_may_be_ordered_after_it(
     (job,) = app.jobs(status="parked")
     assert (job.id, job.reason) == ("order-0/1/foreign", "invalid-operation")
     assert "Expected `int`" in str(job.error)
+    assert ("holds up all later ones" in str(job.error)) == (not expected)
     assert sorted(seen) == expected
 
 
