@@ -252,7 +252,7 @@ def test_each_event_has_its_own_job_id(new_app: NewApp) -> None:
 
     long, *ids = [mail.job(event).info().id for event in events]
     assert ids == ["a%2F1/1/b", "a%252F1/1/b", "a/1/1/b", "a/2/1/b"]
-    assert "/" not in long
+    assert long.rpartition("/")[0] == "a"
     assert len(list(app.jobs(labels={"order": "a"}))) == 3
 
 

@@ -284,3 +284,15 @@ def test_effects_and_new_events_inherit_the_trace_ids(site: Site, is_async: bool
     assert [each.metadata for each in app.journal.read()][1:] == [{"correlation_id": "7"}, {}, {}]
     for name in ("effect_intended", "effect_accepted"):
         assert [each.values.get("correlation_id") for each in site.logger.named(name)] == ["7", None]
+
+
+def test_erasure_finds_the_copy_of_a_compacted_event_with_a_long_id(site: Site) -> None:
+    deploy(site, "welcome")
+    event = site.app.journal.append("user/1", Joined("ann@example.org"), op_id="x" * 4096)
+    site.recover()
+    site.app.journal.compact("user/1", through=event.position)
+    assert site.done == ["ann@example.org"]
+
+    site.admin.erase_stream("user/1", **BY)
+
+    assert b"ann@" not in stored_bytes(site)
