@@ -5,6 +5,7 @@ import contextlib
 import threading
 from dataclasses import dataclass
 from decimal import Decimal
+from http import HTTPStatus
 from types import FunctionType
 from typing import Any
 
@@ -374,3 +375,33 @@ def test_event_ids_are_the_same_in_a_journal_that_has_lost_the_command(site: Sit
     (op_id,) = run(site.deploy(operation=Placed | Confirmed), 0)
     with contextlib.closing(App(":memory:", operation=Placed | Confirmed)) as restored:
         assert run(restored, 2) == [op_id]
+
+
+@pytest.mark.parametrize("reason", [Decimal(2), HTTPStatus.GONE, [(1, 2)], {1: "a"}])
+def test_refusal_whose_argument_would_change_parks_the_job(app: App, races: Races, reason: object) -> None:
+    def refuse() -> None:
+        raise Refused("sold out", reason)
+
+    races.before(Hook, "deciding", refuse)
+    job, seen = start(app, [(change, 1)])
+
+    assert (status(job), seen) == (("parked", "error"), [])
+    assert "args[1]" in job.info().error
+
+
+def test_text_of_an_error_does_not_make_it_a_refusal(app: App) -> None:
+    def fail(tx: Transaction) -> None:
+        raise InvalidOperationError("stock", "1", "validate raised an error", None)
+
+    job, seen = start(app, [(fail,)])
+
+    assert (status(job), seen) == (("waiting", "retry"), [])
+
+
+def test_refusal_is_not_replayed_as_a_namesake(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(SoldOut, "__module__", "billing")
+        job, seen = start(app, [(change, -1)])
+    site.run()
+
+    assert (status(job), len(seen)) == (("parked", "code-changed"), 1)
