@@ -405,3 +405,16 @@ def test_refusal_is_not_replayed_as_a_namesake(site: Site, app: App, monkeypatch
     site.run()
 
     assert (status(job), len(seen)) == (("parked", "code-changed"), 1)
+
+
+def test_cleanup_tells_a_command_by_its_resolved_annotation(app: App) -> None:
+    class BankTransaction: ...
+
+    def helper(tx: BankTransaction) -> None: ...
+
+    def command(unit: "Transaction") -> None: ...
+
+    app.handler(name="accepted", cleanup=[command])(lambda: None)
+    for function in (helper, lambda tx: tx):
+        with pytest.raises(TypeError, match="annotate its first parameter"):
+            app.handler(name="refused", cleanup=[function])(lambda: None)
