@@ -15,7 +15,7 @@ import structlog
 
 import journal
 from journal import EffectUnresolvedError, NotPerformed
-from journal.cli.audit import EVENTS
+from journal._runtime.old_logs import EVENTS
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
 from tests.support.mailer import BY, Mailer
 
