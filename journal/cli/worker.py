@@ -13,7 +13,7 @@ from journal import App
 from journal._core.reports.causes import mask_varying
 from journal._support.redaction import error_text
 from journal.app.read_models.model import ReadModel
-from journal.app.worker.process import stop_signals
+from journal.app.worker.process import default_logging, stop_signals
 from journal.cli.common import (
     AsJson,
     conclude,
@@ -48,10 +48,13 @@ def worker(
     """Run an application's jobs and read models until SIGINT or SIGTERM.
 
     A second signal exits without waiting for running effects.
+
+    Unless the application configures logging, the worker logs to stderr at level INFO. Keep those logs for a restore.
     """
     app = import_app(target)
     with (
         handle_errors(TypeError),
+        default_logging(),
         stop_signals(shutdown_timeout) as wait_for_signal,
         app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency),
     ):

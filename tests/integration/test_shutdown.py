@@ -65,8 +65,8 @@ each_command = pytest.mark.parametrize("command", [COMMAND, ["-c", DJANGO]], ids
 
 
 @contextlib.contextmanager
-def hanging_worker(directory: Path, call: str, *arguments: str) -> Iterator[subprocess.Popen[str]]:
-    (directory / "shop.py").write_text(SHOP.format(call=call))
+def hanging_worker(directory: Path, call: str, *arguments: str, setup: str = "") -> Iterator[subprocess.Popen[str]]:
+    (directory / "shop.py").write_text(setup + SHOP.format(call=call))
     (directory / "settings.py").write_text(SETTINGS)
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     environment.pop("DJANGO_SETTINGS_MODULE", None)
@@ -112,6 +112,18 @@ def test_second_signal_of_another_kind_ends_the_command(tmp_path: Path, command:
         process.terminate()
 
         assert process.wait(TIMEOUT_SECONDS) == -signal.SIGTERM
+
+
+@each_command
+@pytest.mark.parametrize(
+    ("setup", "lines"),
+    [("", 1), ("basicConfig(level='INFO')", 1), ("basicConfig()", 0), ("getLogger('journal').setLevel('WARNING')", 0)],
+)
+def test_command_logs_info_events_unless_logging_is_configured(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], command: list[str], setup: str, lines: int
+) -> None:
+    with hanging_worker(tmp_path, TO_THREAD, *command, setup=f"from logging import basicConfig, getLogger; {setup}"):
+        assert capfd.readouterr().err.count("job_started") == lines
 
 
 def has_worker(directory: Path) -> bool:

@@ -1,8 +1,9 @@
-"""Signal handling for the commands that run a worker as the whole process."""
+"""Signal handling and logging for the commands that run a worker as the whole process."""
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import signal
 import sys
@@ -43,6 +44,21 @@ def stop_signals(shutdown_seconds: float) -> Iterator[Callable[[], None]]:
             stack.callback(signal.signal, number, signal.signal(number, receive))
         yield wait
     sys.stdout.flush()
+
+
+@contextlib.contextmanager
+def default_logging() -> Iterator[None]:
+    """Write the info lines that a restore needs to stderr, unless the application has set a handler or level for them."""
+    logger = logging.getLogger("journal")
+    with contextlib.ExitStack() as stack:
+        if not logger.hasHandlers() and logger.level == logging.NOTSET and logging.root.level == logging.WARNING:
+            handler = logging.StreamHandler()
+            handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+            logger.addHandler(handler)
+            stack.callback(logger.removeHandler, handler)
+            logger.setLevel(logging.INFO)
+            stack.callback(logger.setLevel, logging.NOTSET)
+        yield
 
 
 def _exit() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
-from journal.app.worker.process import stop_signals
+from journal.app.worker.process import default_logging, stop_signals
 from journal.contrib.django import get_app
 
 
@@ -26,6 +26,7 @@ class Command(BaseCommand):
             "--shutdown-timeout", type=float, default=30, help="Seconds to wait for running effects on exit."
         )
 
+    @default_logging()
     def handle(
         self, *, once: bool, handler: list[str] | None, concurrency: int | None, shutdown_timeout: float, **options: Any
     ) -> None:
