@@ -116,7 +116,7 @@ def test_second_signal_of_another_kind_ends_the_command(tmp_path: Path, command:
 
 @each_command
 @pytest.mark.parametrize(
-    ("setup", "lines"),
+    "setup, lines",
     [("", 1), ("basicConfig(level='INFO')", 1), ("basicConfig()", 0), ("getLogger('journal').setLevel('WARNING')", 0)],
 )
 def test_command_logs_info_events_unless_logging_is_configured(
