@@ -135,3 +135,28 @@ def test_errors_with_different_codes_are_different_causes(text: str) -> None:
         app.recover()
 
         assert len({effect.group for effect in Admin(app.journal).attention()}) == 2
+
+
+@pytest.mark.parametrize(
+    "text,groups",
+    [
+        ("response {code}", 2),
+        ("response {code}: declined", 2),
+        ("order {id} was declined", 1),
+        ("declined at 12:{code}", 1),
+        ("cannot pay {code}.50", 1),
+    ],
+)
+def test_lone_number_is_a_code_unless_it_is_the_id_of_the_job(text: str, groups: int) -> None:
+    with contextlib.closing(journal.App(":memory:")) as app:
+        charge = app.effect(permanent=OSError)(fail)
+
+        @app.handler
+        def order(error: str) -> None:
+            charge(error)
+
+        order.submit(text.format(id=17, code=51), id="17")
+        order.submit(text.format(id=18, code=43), id="18")
+        app.recover()
+
+        assert len(Admin(app.journal).failures()) == groups
