@@ -313,3 +313,39 @@ def test_jobs_whose_handler_is_full_let_others_pass_and_keep_their_places(
     site.run()
 
     assert site.done == [("b1", 0), ("u1", 1), ("b2", 2), ("b3", 3), ("u2", 4)]
+
+
+@pytest.mark.slow
+def test_call_with_two_limits_is_not_starved_by_their_backlogs(site: Site) -> None:
+    app = site.deploy(concurrency=4)
+    cpu, gpu = app.limit("cpu", concurrency=1), app.limit("gpu", concurrency=1)
+    gates = {"cpu 1": threading.Event(), "gpu 1": threading.Event()}
+
+    def render(name: str) -> None:
+        site.done.append(name)
+        if name in gates:
+            assert gates[name].wait(TIMEOUT_SECONDS)
+
+    limits = {"cpu": [cpu], "gpu": [gpu], "both": [cpu, gpu]}
+    steps = {name: app.step(name=name, limit=limit)(render) for name, limit in limits.items()}
+
+    @app.handler
+    def work(name: str) -> None:
+        steps[name.split(maxsplit=1)[0]](name)
+
+    with app.worker():
+        first, _ = submit(work, *gates)
+        wait_until(lambda: len(site.done) == 2)
+        waiting = submit(work, "both", "cpu 2", "gpu 2")
+        wait_until(lambda: all(status(job) == LIMITED for job in waiting))
+        site.clock.advance(6)
+
+        gates["cpu 1"].set()
+        first.result(TIMEOUT_SECONDS)
+        statuses = [status(job) for job in waiting]
+        gates["gpu 1"].set()
+        for job in waiting:
+            job.result(TIMEOUT_SECONDS)
+
+    assert statuses == [LIMITED] * 3
+    assert site.done[2] == "both"
