@@ -18,6 +18,7 @@ from journal.admin import Admin
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash, status
+from tests.support.service import Site
 from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "asked"}
@@ -917,3 +918,32 @@ def test_erasure_removes_the_reason_of_a_cancellation(shop: Shop) -> None:
 
     assert "Ada" not in repr(list(shop.app.journal.log()))
     assert list(shop.app.journal.verify()) == []
+
+
+@pytest.mark.parametrize("case", ["skipped", "undone", "nothing booked", "no task"])
+def test_cleanup_that_a_task_group_has_skipped_is_logged(site: Site, case: str) -> None:
+    app = site.app
+    book, undo = site.async_effect("book"), site.async_effect("undo")
+    caught = BaseExceptionGroup if case == "undone" else Cancelled
+
+    @app.handler(cleanup=[undo])
+    async def trip(_: int) -> None:
+        if case != "nothing booked":
+            await book()
+        if case == "no task":
+            await app.wait_for_async("approval")
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(app.wait_for_async("payment"))
+        except caught:
+            await undo()
+            raise
+
+    job = trip.submit(0, id="a")
+    site.run()
+    job.cancel()
+    site.run()
+
+    assert (job.info().status, "undo" in site.done) == ("cancelled", case == "undone")
+    logged = [event.values["op_id"] for event in site.logger.named("cleanup_skipped")]
+    assert logged == (["a"] if case == "skipped" else [])
