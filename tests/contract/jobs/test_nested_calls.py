@@ -1,6 +1,7 @@
 """An app's effect or step cannot be called inside another, or inside a lookup."""
 
 import asyncio
+import contextlib
 from typing import Any
 
 import pytest
@@ -93,3 +94,36 @@ def test_call_in_a_task_of_a_direct_call_is_refused(app: App) -> None:
     with pytest.raises(RuntimeError, match=ADVICE):
         asyncio.run(sign_up("ann"))
     assert list(app.journal.effects()) == []
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_caught_refusal_parks_the_job_and_a_retry_goes_on(site: Site, app: App, kind: str, is_async: bool) -> None:
+    mail = site.effect("mail")
+
+    def charge() -> str:
+        site.done.append("charge")
+        with contextlib.suppress(Exception):
+            mail()
+        return "paid"
+
+    async def charge_async() -> str:
+        return await asyncio.to_thread(charge)
+
+    pay = getattr(app, kind)(charge_async if is_async else charge)
+
+    def fulfil(order: int) -> Any:
+        return pay()
+
+    async def fulfil_async(order: int) -> Any:
+        return await pay()
+
+    handler: Any = fulfil_async if is_async else fulfil
+    job = app.handler(handler).submit(1, id="a")
+    site.run()
+    assert status(job) == ("parked", "error")
+    assert ADVICE in job.info().error
+
+    job.retry()
+    site.run()
+    assert (job.result(), site.done) == ("paid", ["charge"])
