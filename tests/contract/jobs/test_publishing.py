@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, Cancelled, NotPerformed, errors
+from journal import App, Cancelled, NotPerformed, Retry, errors
+from journal._store import digest, encode
 from tests.support.service import BY, COMPLETED, Site, status
 
 
@@ -233,3 +234,44 @@ def test_follow_refuses_to_block_the_workers_loop(app: App) -> None:
                 next(job.follow("status"))
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("attempts", [2, 1], ids=["automatic", "manual"])
+def test_retry_stores_a_changed_value_and_the_later_ones_once(site: Site, app: App, attempts: int) -> None:
+    executions = itertools.count()
+    charge = site.effect("charge")
+
+    @app.handler(retry=Retry(attempts=attempts))
+    def checkout(order: str) -> None:
+        execution = next(executions)
+        app.publish("link", execution)
+        charge(order)
+        app.publish("status", "open")
+        app.publish("status", f"paid {execution}" if execution else "failed")
+        app.publish("status", "closed")
+        if not execution:
+            raise OSError
+        app.sleep("settle", 60)
+
+    job = checkout.submit("a", id="a")
+    site.run()
+    if attempts == 1:
+        job.retry()
+        site.run()
+
+    assert list(job.follow("status")) == ["open", "failed", "closed", "paid 1", "closed"]
+    assert list(job.follow("link")) == [0]
+
+
+def test_erasure_clears_the_hash_of_a_value(site: Site, app: App) -> None:
+    def has_hash() -> bool:
+        return any(digest(b'"for Ann"') in encode(row.record) for row in app.journal._store.read_log(0, 100))
+
+    declare_checkout(app, "for Ann").submit("a", id="a").deliver("payment")
+    app.recover()
+    assert has_hash()
+
+    site.admin.erase("checkout", "a", **BY)
+
+    assert not has_hash()
+    assert list(app.journal.verify()) == []
