@@ -20,6 +20,7 @@ Read = Callable[..., Any]
 
 _ROW_TYPES: Final = {
     _store.RESTORED_KEY: records.RestoredRow,
+    _store.LOST: records.LostRow,
     _store.CURSORS: records.CursorRow,
     _store.CURSOR_ACTIONS: records.ActionRow,
     _store.SNAPSHOTS: records.SnapshotRow,
@@ -99,7 +100,7 @@ def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
 def is_decodable(key: bytes, value: bytes) -> bool:
     """Return false if a data row's content does not match the type that its readers expect."""
     try:
-        if kind := _ROW_TYPES.get(key) or _ROW_TYPES.get(key[:1]):
+        if kind := _ROW_TYPES.get(key) or _ROW_TYPES.get(key[:1]) or _ROW_TYPES.get(key[: len(_store.LOST)]):
             msgspec.msgpack.decode(value[lmdb_format.CONTENT], type=kind)
     except lmdb_format.DECODE_ERRORS:
         return False

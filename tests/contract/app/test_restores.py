@@ -1,0 +1,214 @@
+"""Effects after a confirmed restore: the window, and the old logs."""
+
+import contextlib
+import logging
+import uuid
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+import journal
+from journal import Accepted, App, Intent, NotPerformed, Uncertain
+from journal._core.effects import lost
+from journal.admin import Admin
+from journal.testing import ManualClock
+
+WEEK = 7 * 86_400
+
+
+class Shop:
+    """An app that writes a log file, and can lose its latest work."""
+
+    def __init__(self, folder: Path, stack: contextlib.ExitStack, targets: list[Any]) -> None:
+        self.logs = [folder / "old.log"]
+        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
+        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
+        self.clock = ManualClock()
+        self.app = App(folder / "live", grace=0, logger=logger, clock=self.clock)
+        stack.callback(self.app.close)
+        self.j = self.app.journal
+        self.sent: list[str] = []
+        self._backup, self._stack, self._targets = folder / "backup", stack, targets
+
+    def send(self, what: str = "mail") -> str:
+        self.sent.append(what)
+        return what
+
+    def find(self, _: object) -> str | None:
+        return "mail" if "mail" in self.sent else None
+
+    def lose(self, work: Callable[[], object] = lambda: None) -> None:
+        self.j.append("orders", {}, op_id="saved")
+        self.j.backup(self._backup)
+        work()
+        self.restore()
+
+    def restore(self) -> None:
+        self.clock.advance(60)
+        target = self._targets.pop(0)
+        journal.restore(self._backup, target, clock=self.clock)
+        self._stack.enter_context(self.app.override(target))
+
+    def doubt(self, key: str = "k") -> tuple[str | None, Any]:
+        record = self.j.record(key)
+        assert record is not None
+        assert record.phase == "uncertain"
+        return record.reason, record.proof
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
+def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
+    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "first"
+    with contextlib.ExitStack() as stack:
+        yield Shop(tmp_path, stack, [target, tmp_path / "second"])
+
+
+def refuse(*_: object) -> None:
+    raise NotPerformed("no")
+
+
+def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored()
+    shop.j.effect("k", run=shop.send, reconcile=shop.find)
+    assert (shop.sent, shop.doubt()) == (["mail"], ("found-after-restore", "mail"))
+
+
+@pytest.mark.parametrize("has_logs", [False, True])
+def test_found_result_is_accepted_if_it_is_logged_or_trusted(shop: Shop, has_logs: bool) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored(logs=shop.logs if has_logs else (), trust_lookups=not has_logs)
+    shop.j.confirm_restored()
+    assert shop.j.effect("k", run=shop.send, reconcile=shop.find) == Accepted("mail", "reconcile")
+
+
+def test_logged_effect_without_a_lookup_is_uncertain_even_after_the_window(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
+    assert Admin(shop.j).status().lost_effects == 1
+    shop.j.effect("k", run=shop.send)
+    assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
+    shop.j.confirm_restored(logs=shop.logs)
+    assert Admin(shop.j).status().lost_effects == 0
+
+
+def test_logged_effect_runs_if_its_lookup_proves_that_it_was_undone(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored(logs=shop.logs)
+    assert shop.j.effect("k", run=shop.send, reconcile=refuse) == Accepted("mail", "run")
+    assert Admin(shop.j).status().lost_effects == 0
+
+
+@pytest.mark.parametrize("window, requests", [(30, 1), (90, 2)])
+def test_logged_idempotent_effect_runs_again_only_within_its_window(shop: Shop, window: int, requests: int) -> None:
+    intents = [Intent("k", run=shop.send, idempotency_window=window)]
+    shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.recover(0, intents=lambda _: [Intent("new", run=lambda: 1), *intents])
+    assert len(shop.sent) == requests
+
+
+def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> None:
+    app = shop.app
+    new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
+    pay = app.effect(name="pay", idempotent=True)(lambda reference: shop.send(f"pay {reference}"))
+    checkout = app.handler(name="checkout")(lambda _: pay(new_id()))
+    shop.lose(lambda: (checkout.submit("7", id="7"), app.recover()))
+    shop.j.confirm_restored(logs=shop.logs)
+    checkout.submit("7", id="7")
+    app.recover()
+    assert (len(shop.sent), [job.status for job in app.jobs()]) == (1, ["parked"])
+
+
+def test_job_parks_if_the_lookup_of_its_second_equal_call_finds_a_result(shop: Shop) -> None:
+    app = shop.app
+    remind = app.effect(name="remind")(lambda to: shop.send(to.lower()))
+    remind.reconcile(lambda to: to if to in shop.sent else None)
+    app.handler(name="dun")(lambda to: [remind(to), remind(to)]).submit("ann", id="1")
+    shop.lose()
+    shop.j.confirm_restored()
+    app.recover()
+    assert (shop.sent, [job.status for job in app.jobs()]) == (["ann"], ["parked"])
+
+
+def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Shop) -> None:
+    def fail() -> None:
+        with pytest.raises(journal.EffectFailedError):
+            shop.j.effect("refused", run=refuse)
+
+    def check() -> None:
+        shop.j.confirm_restored(logs=shop.logs)
+        for key in ("refused", "new"):
+            shop.j.effect(key, run=shop.send, reconcile=lambda _: "earlier mail")
+            assert shop.doubt(key) == ("found-after-restore", "earlier mail")
+
+    shop.lose(fail)
+    check()
+    shop.restore()
+    check()
+
+
+def test_window_can_end_and_be_reopened(shop: Shop) -> None:
+    def looks_up() -> bool:
+        return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda _: "found") == Uncertain()
+
+    shop.lose()
+    shop.j.confirm_restored()
+    assert Admin(shop.j).status().look_up_until == shop.clock() + WEEK * 10**9
+    shop.clock.advance(WEEK - 1)
+    shop.j.confirm_restored()
+    assert looks_up()
+    shop.clock.advance(1)
+    assert not looks_up()
+    shop.j.confirm_restored(look_up_for=60)
+    assert looks_up()
+    shop.j.confirm_restored(look_up_for=0)
+    assert not looks_up()
+
+
+def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tmp_path: Path) -> None:
+    shop.lose(lambda: [shop.j.effect(key, run=shop.send) for key in "abc"])
+    with pytest.raises(TypeError, match="list of paths"):
+        shop.j.confirm_restored(logs="old.log")
+    with pytest.raises(ValueError, match="cannot read"):
+        shop.j.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"])
+    with (
+        mock.patch("journal._store.PAGE_RECORDS", 2),
+        mock.patch.object(lost, "remember", partial(fail_in_last_batch, lost.remember)),
+        pytest.raises(RuntimeError),
+    ):
+        shop.j.confirm_restored(logs=shop.logs)
+    status = Admin(shop.j).status()
+    assert (status.restore_unconfirmed, status.lost_effects) == (True, 2)
+    shop.j.confirm_restored(logs=shop.logs)
+    assert not list(shop.j.verify())
+    assert [shop.j.effect(key, run=shop.send) for key in "abc"] == [Uncertain()] * 3
+
+
+def fail_in_last_batch(remember: Callable[..., Any], batch: list[Any], *arguments: Any) -> Any:
+    if len(batch) == 1:
+        raise RuntimeError
+    return remember(batch, *arguments)
+
+
+def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) -> None:
+    lookup = mock.Mock(return_value=None)
+
+    def commits(stream: str) -> int:
+        shop.j.append(stream, {}, op_id="1")
+        intents = [Intent((stream, n), run=shop.send, reconcile=lambda _: lookup()) for n in range(10)]
+        kind = type(shop.j._store)
+        with mock.patch.object(kind, "commit", autospec=True, side_effect=kind.commit) as commit:
+            shop.j.recover(0, intents=lambda _: intents, stream=stream)
+        return commit.call_count
+
+    with mock.patch.object(lost, "Read", side_effect=AssertionError("an original journal needs no read")):
+        assert commits("before") == 11
+    shop.lose()
+    shop.j.confirm_restored()
+    shop.clock.advance(WEEK)
+    assert (commits("after"), lookup.call_count) == (11, 0)
