@@ -1,5 +1,6 @@
 """Effects after a confirmed restore: the window, and the old logs."""
 
+import asyncio
 import contextlib
 import logging
 import uuid
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import msgspec
 import pytest
 
 import journal
@@ -16,8 +18,13 @@ from journal import Accepted, App, Intent, NotPerformed, Uncertain
 from journal._core.effects import lost
 from journal.admin import Admin
 from journal.testing import ManualClock
+from tests.support.threads import BackgroundCall
 
 WEEK = 7 * 86_400
+
+
+class Placed(msgspec.Struct, tag=True):
+    pass
 
 
 class Shop:
@@ -28,7 +35,7 @@ class Shop:
         logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
         self.clock = ManualClock()
-        self.app = App(folder / "live", grace=0, logger=logger, clock=self.clock)
+        self.app = App(folder / "live", operation=Placed, grace=0, logger=logger, clock=self.clock)
         stack.callback(self.app.close)
         self.j = self.app.journal
         self.sent: list[str] = []
@@ -42,14 +49,14 @@ class Shop:
         return "mail" if "mail" in self.sent else None
 
     def lose(self, work: Callable[[], object] = lambda: None) -> None:
-        self.j.append("orders", {}, op_id="saved")
+        self.j.append("orders", Placed(), op_id="saved")
         self.j.backup(self._backup)
         work()
         self.restore()
 
     def restore(self) -> None:
         self.clock.advance(60)
-        target = self._targets.pop(0)
+        target = self.location = self._targets.pop(0)
         journal.restore(self._backup, target, clock=self.clock)
         self._stack.enter_context(self.app.override(target))
 
@@ -199,7 +206,7 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
     lookup = mock.Mock(return_value=None)
 
     def commits(stream: str) -> int:
-        shop.j.append(stream, {}, op_id="1")
+        shop.j.append(stream, Placed(), op_id="1")
         intents = [Intent((stream, n), run=shop.send, reconcile=lambda _: lookup()) for n in range(10)]
         kind = type(shop.j._store)
         with mock.patch.object(kind, "commit", autospec=True, side_effect=kind.commit) as commit:
@@ -212,3 +219,46 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
     shop.j.confirm_restored()
     shop.clock.advance(WEEK)
     assert (commits("after"), lookup.call_count) == (11, 0)
+
+
+def test_new_consumer_starts_at_the_end_of_the_backup_while_the_restore_is_unconfirmed(shop: Shop) -> None:
+    def intents(event: journal.Committed) -> list[Intent]:
+        shop.send(event.op_id)
+        return []
+
+    shop.lose()
+    position = shop.j.append("orders", Placed(), op_id="again").position
+    consumer = BackgroundCall(lambda: shop.j.consume("mail", intents=intents, start="end"))
+    shop.j.wait_for_cursor("mail", position)
+    shop.app.close()
+    consumer.result()
+    assert shop.sent == ["again"]
+
+
+def test_logged_effects_of_a_reaction_and_a_direct_call_are_not_repeated(shop: Shop) -> None:
+    app = shop.app
+    mail = app.effect(name="mail", once_per=lambda to: to)(lambda to: shop.send(to.lower()))
+    app.handler(name="confirm", on=Placed, start="beginning")(lambda event: mail(event.op_id))
+
+    def work() -> None:
+        shop.j.append("orders", Placed(), op_id="ann")
+        app.recover()
+        mail("bob")
+
+    shop.lose(work)
+    shop.j.confirm_restored(logs=shop.logs)
+    with pytest.raises(journal.EffectUncertainError):
+        work()
+    assert sorted(shop.sent) == ["ann", "bob", "saved"]
+    assert [job.status for job in app.jobs()] == ["parked", "parked"]
+
+
+def test_async_journal_confirms_with_logs(shop: Shop) -> None:
+    async def confirm() -> None:
+        async with journal.open_async(shop.location, clock=shop.clock) as j:
+            await j.confirm_restored(logs=shop.logs)
+
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.app.close()
+    asyncio.run(confirm())
+    assert shop.j.effect("k", run=shop.send) == Uncertain()

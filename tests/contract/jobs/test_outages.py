@@ -108,7 +108,7 @@ def test_lost_tick_and_its_child_look_up_their_effects_after_the_confirmation(
     site.run(until=3600)
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(look_up_for=0)
     site.run(until=60)
     assert (len(site.done), find.count) == (2, 2)
     site.run(until=3600)
@@ -134,7 +134,7 @@ def test_negative_answer_counts_from_the_grace_period_after_the_restore(
     runs = send.count
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(look_up_for=0)
     site.recover(after=59)
     assert (status(job), send.count, find.count) == (("waiting", "grace"), runs, 1)
     site.recover(after=1)

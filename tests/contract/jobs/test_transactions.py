@@ -79,7 +79,7 @@ def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(clu
     pay = cluster.app.handler(name="pay")(lambda _: charge())
     with connect(cluster.location) as connection:
         old = pay.submit(1, id="old", connection=connection)
-        cluster.app.journal.confirm_restored()
+        cluster.app.journal.confirm_restored(look_up_for=0)
         cluster.clock.advance(1)
         new = pay.submit(2, id="new", connection=connection)
     cluster.recover()
@@ -127,7 +127,7 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
     in_effect = app.effect(idempotent=True)(submit)
     fulfil.submit("old", id="old")
     mark_restored(cluster.location)
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(look_up_for=0)
     cluster.clock.advance(1)
     fulfil.submit("new", id="new")
     cluster.run()

@@ -238,7 +238,7 @@ def test_new_effect_in_copy_is_held_until_confirmation(
             restored_journal.effect("a", run=unused(), reconcile=reconcile)
         assert (caught.value.reason, phases(restored_journal, "a")) == ("restored", [])
 
-    restored_journal.confirm_restored()
+    restored_journal.confirm_restored(look_up_for=0)
     assert accept(restored_journal, "a") == Accepted("proof", "run")
 
 
@@ -383,7 +383,7 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     provider.deliver("sent")
     restored_journal = open_journal(destination)
     append(restored_journal, "appended again")
-    restored_journal.confirm_restored()
+    restored_journal.confirm_restored(look_up_for=0)
     restored_journal.close()
     restored_journal = open_journal(destination)
     append(restored_journal, "new")
@@ -462,7 +462,7 @@ def test_confirmation_is_durable_and_idempotent(
     restored_journal = open_journal(destination)
     at = clock.advance()
 
-    restored_journal.confirm_restored()
+    restored_journal.confirm_restored(look_up_for=0)
     info = restored_journal.restored()
     clock.advance()
     restored_journal.confirm_restored()

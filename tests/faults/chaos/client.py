@@ -416,7 +416,9 @@ class Client:
                     patiently(request)
 
     def confirm_restore(self) -> None:
-        patiently(partial(self._admin.confirm_restored, actor="operator", reason="all was submitted again"))
+        patiently(
+            partial(self._admin.confirm_restored, actor="operator", reason="all was submitted again", look_up_for=0)
+        )
         assert (restored := patiently(self.app.journal.restored))
         assert restored.confirmed_at
         patiently(self._service.read_model.rebuild)  # It may have events that were lost.

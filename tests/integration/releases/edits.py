@@ -14,6 +14,9 @@ class Edit(NamedTuple):
     new: str
 
 
+# The recorded results assume that new work is not looked up after a restore.
+_NO_WINDOW = Edit("backup.py", old="confirm_restored()", new="confirm_restored(look_up_for=0)")
+
 EDITS: dict[str, list[Edit]] = {
     "v0.4": [
         # Nested calls move to the handler.
@@ -44,5 +47,7 @@ EDITS: dict[str, list[Edit]] = {
         Edit("jobs.py", old='on_cancel="raise")  # rental', new="cleanup=[unbook])"),
         Edit("jobs.py", old='on_cancel="raise")  # cruise', new="cleanup=[unbook])"),
         Edit("jobs.py", old='on_cancel="raise")  # tour', new="cleanup=[unbook_async])"),
+        _NO_WINDOW,
     ],
+    "v0.5": [_NO_WINDOW],
 }
