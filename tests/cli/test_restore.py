@@ -1,0 +1,254 @@
+"""`journal store confirm-restored` with the logs of the journal that was lost."""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import json
+import logging
+import os
+import subprocess
+import sys
+import tracemalloc
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import App
+from journal.admin import Admin
+from tests.support.cli import json_logger, run, run_json
+from tests.support.threads import wait_until
+
+CONFIRM = ("store", "confirm-restored", "copy", "--reason", "disk failure")
+LOG = Path("old.log")
+SIGNED: dict[str, Any] = {"actor": "ann", "reason": "asked"}
+
+
+@pytest.fixture(params=["text", "json"])
+def app(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[App]:
+    monkeypatch.chdir(tmp_path)
+    logger = logging.Logger("old", logging.INFO)  # noqa: LOG001 - no other test may share it
+    with contextlib.closing(logging.FileHandler(LOG)) as handler:
+        logger.addHandler(handler)
+        app = App("live", grace=0, logger=logger if request.param == "text" else json_logger(LOG))
+        yield app
+        app.close()
+
+
+@pytest.fixture
+def intent(app: App) -> str:
+    """Lose the effect `mail-17`, and return the line of its intent."""
+    app.journal.backup("copy")
+    app.journal.effect("mail-17", run=lambda: "sent")
+    return next(line for line in LOG.read_text().splitlines(keepends=True) if "effect_intended" in line)
+
+
+def open_account(tx: journal.Transaction) -> None:
+    tx.append("eve", 1)
+
+
+def is_confirmed() -> bool:
+    with journal.open("copy", readonly=True) as j:
+        return Admin(j).status().restore is None
+
+
+def call(key: str, **options: Any) -> Any:
+    with journal.open("copy", grace=0) as j:
+        return j.effect(key, run=lambda: "sent again", **options)
+
+
+def losses(*names: str) -> list[tuple[Any, ...]]:
+    *items, report = run_json(*CONFIRM, "--dry-run", "--logs", LOG, "--logs", LOG)
+    assert (report["confirmed"], is_confirmed()) == (False, False)
+    return [(item["lost"], *(item[name] for name in names if name in item)) for item in items]
+
+
+def test_dry_run_lists_lost_jobs_messages_and_cancellations(app: App) -> None:
+    @app.effect
+    def undo() -> None: ...
+
+    @app.handler(cleanup=[undo])
+    def work(_: str) -> None:
+        app.wait_for("payment")
+
+    started = work.submit("", id="started")
+    app.recover()
+    pending = work.submit("", id="pending")
+    app.journal.backup("copy")
+    pending.cancel("withdrawn")
+    started.cancel("withdrawn")
+    work.submit("", id="new").deliver("payment", 5)
+
+    assert losses("op_id", "wait") == [
+        ("cancellation", "pending"),
+        ("cancellation", "started"),
+        ("job", "new"),
+        ("message", "payment"),
+    ]
+
+
+def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app: App) -> None:
+    j, admin = app.journal, Admin(app.journal)
+    j.append("ann", 1, op_id="1")
+    admin.erase_stream("ann", **SIGNED)
+    j.append("bob", 1, op_id="2")
+    j.step("quote", lambda: 1)
+    j.backup("copy")
+    admin.erase_effect("quote", **SIGNED)
+    admin.erase_stream("bob", **SIGNED)
+    j.execute(open_account, key="open-eve")
+    with journal.open("copy", logger=json_logger(LOG)) as restored:
+        restored.append("joe", 1, op_id="3")
+
+    assert sorted(losses("stream", "key")) == [
+        ("command", '["journal.command","open-eve"]'),
+        ("erasure", "bob"),
+        ("erasure", "quote"),
+        ("event", "eve"),
+    ]
+
+
+@pytest.mark.slow
+def test_dry_run_lists_only_the_skips_that_were_lost(app: App) -> None:
+    j = app.journal
+    j.append_all("orders", [("1", 1), ("2", 2)])
+
+    def derive(_: object) -> list[journal.Intent]:
+        raise OSError
+
+    def skip_when_stuck(position: int) -> None:
+        wait_until(lambda: any(cursor.error for cursor in Admin(j).status().cursors))
+        Admin(j).skip_event("mailer", position, **SIGNED)
+
+    with ThreadPoolExecutor() as pool, contextlib.closing(app):
+        pool.submit(j.consume, "mailer", intents=derive, start="beginning")
+        skip_when_stuck(1)
+        j.backup("copy")
+        skip_when_stuck(2)
+
+    assert losses("consumer", "op_id") == [("skip", "mailer", "2")]
+
+
+def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
+    app.journal.backup("copy")
+    for number in range(6):
+        app.journal.step(str(number), lambda: 1)
+    lines = LOG.read_text().splitlines(keepends=True)
+    LOG.write_text(lines[5] + lines[1] + lines[4])
+
+    assert losses("first", "last") == [("lines", 1, 1), ("lines", 3, 4)]
+
+
+@pytest.mark.parametrize(
+    "damage, message",
+    [
+        (lambda line, _: gzip.compress(line)[:-9], "cannot read bad.log"),
+        (lambda line, _: bytes(range(256)), "bad.log has no lines of journal"),
+        (lambda line, own_id: line.replace(own_id, b"0" * 32), "bad.log has no lines of journal"),
+        (lambda line, _: line.partition(b"mail-17")[0] + b"mail-1", "line 1 of bad.log"),
+        (lambda line, _: line.replace(b"key", b"other"), "line 1 of bad.log"),
+        (lambda line, _: line.replace(b"position", b"other"), "line 1 of bad.log"),
+    ],
+    ids=["cut-gzip", "binary", "other-journal", "cut-key", "no-key", "no-position"],
+)
+def test_bad_file_confirms_nothing(app: App, intent: str, damage: Callable[..., bytes], message: str) -> None:
+    Path("bad.log").write_bytes(damage(intent.encode(), app.journal.journal_id.encode()))
+
+    result = run(*CONFIRM, "--logs", LOG, "--logs", "bad.log")
+
+    assert (result.exit_code, message in result.stderr, is_confirmed()) == (2, True, False)
+
+
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+def test_cut_line_that_hides_the_next_one_confirms_nothing(app: App, intent: str) -> None:
+    app.journal.step("quote", lambda: 1)
+    LOG.write_text(LOG.read_text().splitlines()[-1][:-5] + intent)
+
+    assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
+
+
+def test_forged_failure_does_not_make_an_effect_run(app: App) -> None:
+    app.journal.backup("copy")
+    app.journal.effect("mail-17", run=lambda: "sent")
+    forged = {"position": 9, "key": "mail-17", "attempt": 1, "reason": "not-performed", "kind": "durability/effect"}
+    json_logger(LOG).warning("effect_failed", journal_id=app.journal.journal_id, **forged)
+    run_json(*CONFIRM, "--logs", LOG)
+
+    assert isinstance(call("mail-17"), journal.Uncertain)
+
+
+def test_logs_without_info_lines_confirm_nothing(intent: str) -> None:
+    LOG.write_text(intent.replace("effect_intended", "effect_uncertain"))
+
+    result = run(*CONFIRM, "--logs", LOG)
+
+    assert (result.exit_code, "no info lines" in result.stderr, is_confirmed()) == (2, True, False)
+
+
+def test_forged_line_does_not_make_an_effect_count_as_done(intent: str) -> None:
+    LOG.write_text(intent.replace("effect_intended", "effect_accepted").replace("mail-17", "forged"))
+    run_json(*CONFIRM, "--logs", LOG)
+
+    assert isinstance(call("forged"), journal.Uncertain)
+
+
+def test_line_quoted_in_an_id_names_no_effect(app: App, intent: str) -> None:
+    app.journal.append("orders", 1, op_id="\n" + intent.replace("mail-17", "forged"))
+    run_json(*CONFIRM, "--logs", LOG)
+
+    assert isinstance(call("forged"), journal.Accepted)
+
+
+@pytest.mark.usefixtures("intent")
+def test_later_calls_add_logs_and_change_the_window() -> None:
+    Path("old.gz").write_bytes(gzip.compress(LOG.read_bytes()))
+    assert "costs a lookup" in run(*CONFIRM).stdout
+    assert isinstance(call("a", reconcile=lambda _: "found"), journal.Uncertain)
+
+    run_json(*CONFIRM, "--trust-lookups")
+    run_json(*CONFIRM, "--logs", "old.gz")
+    assert isinstance(call("mail-17"), journal.Uncertain)
+    assert call("b", reconcile=lambda _: "found").proof == "found"
+
+    run_json(*CONFIRM, "--look-up-for", "0")
+    assert call("c", reconcile=lambda _: "found").proof == "sent again"
+
+
+@pytest.mark.slow
+@pytest.mark.not_on("win32", reason="needs a named pipe")
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+def test_killed_confirmation_confirms_nothing_and_can_be_repeated(intent: str) -> None:
+    os.mkfifo("pipe")
+    command = [sys.executable, "-m", "journal", *CONFIRM, "--logs", "pipe"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process, Path("pipe").open("w") as pipe:
+        pipe.writelines(intent.replace("mail-17", f"mail-{number}") for number in range(3_000))
+        pipe.flush()
+        process.kill()
+        process.wait()
+    assert not is_confirmed()
+
+    run_json(*CONFIRM, "--logs", LOG)
+
+    assert is_confirmed()
+    assert isinstance(call("mail-17"), journal.Uncertain)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("app", ["json"], indirect=True)
+@pytest.mark.parametrize("options", [[], ["--dry-run"]], ids=["confirm", "dry-run"])
+def test_memory_does_not_grow_with_the_logs(intent: str, options: list[str]) -> None:
+    def peak_bytes(count: int) -> int:
+        lines = (json.loads(intent) | {"key": f"{count}-{number:0400}", "position": number} for number in range(count))
+        LOG.write_text("\n".join(map(json.dumps, lines)))
+        tracemalloc.start()
+        try:
+            assert run(*CONFIRM, "--logs", LOG, *options).exit_code == 0
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert 1.5 * peak_bytes(600) > peak_bytes(2_400)
