@@ -96,13 +96,13 @@ def _report(applied: Applied, path: str, query: Fields) -> str:
 
 def outcome_of(action: str, why: str = "", result: Any = None) -> dict[str, Any]:
     """Return the `outcome` and `resend` arguments of `Admin.resolve` for a choice of the form."""
-    outcomes = {"accepted": journal.Accepted(result), "uncertain": journal.Uncertain()}
+    outcomes = {"accepted": journal.Accepted(result), "as-found": "as-found", "uncertain": journal.Uncertain()}
     return {"outcome": outcomes.get(action, journal.NotPerformed(why)), "resend": action == "resend"}
 
 
 def resolve(sent: Submitted) -> str:
     """Record the outcome of an effect."""
-    action = sent.choice("accepted", "resend", "not-performed", "uncertain")
+    action = sent.choice("accepted", "as-found", "resend", "not-performed", "uncertain")
     key, outcome = fields.key(sent.query), _chosen_outcome(sent, action)
     effect = sent.admin.effect(key)
     if action == "accepted" and effect and effect.needs_running and "despite-failure" not in sent.form:
@@ -119,9 +119,9 @@ def resolve(sent: Submitted) -> str:
 
 def resolve_selected(sent: Submitted) -> str:
     """Record one outcome for the checked effects of one function."""
-    outcome = _chosen_outcome(sent, sent.choice("accepted", "resend", "not-performed"))
+    outcome = _chosen_outcome(sent, sent.choice("accepted", "as-found", "resend", "not-performed"))
     applied = sent.admin.resolve_all(
-        fields.required(sent.query, "name"), sent.selection(int), failed="failed" in sent.query, **outcome, **sent.by
+        sent.query.get("name"), sent.selection(int), failed="failed" in sent.query, **outcome, **sent.by
     )
     return _report(applied, "/" if "failed" in sent.query else "/effects", {"done": "bulk-resolve"})
 

@@ -7,6 +7,7 @@ from typing import Any
 import uvicorn
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Debugging
+from uvicorn.config import LOGGING_CONFIG
 
 
 class Mailbox(Debugging):
@@ -23,5 +24,9 @@ if __name__ == "__main__":
     mail_server = Controller(Mailbox(sys.stderr), "127.0.0.1", smtp_port, ready_timeout=60)
     mail_server.start()
     os.environ["SMTP_HOST"] = f"127.0.0.1:{smtp_port}"
-    uvicorn.run("bank:api", port=port, workers=2, timeout_worker_healthcheck=60)
+    # A restore needs the journal's lines at level INFO. In production, keep them on another disk.
+    LOGGING_CONFIG["handlers"]["file"] = {"class": "logging.FileHandler", "filename": "bank.log", "encoding": "utf-8"}
+    LOGGING_CONFIG["handlers"]["problems"] = {"class": "logging.StreamHandler", "level": "WARNING"}
+    LOGGING_CONFIG["loggers"]["journal"] = {"handlers": ["file", "problems"], "level": "INFO"}
+    uvicorn.run("bank:api", port=port, workers=2, log_config=LOGGING_CONFIG, timeout_worker_healthcheck=60)
     mail_server.stop()

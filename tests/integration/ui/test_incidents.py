@@ -274,6 +274,37 @@ def test_restore_is_reviewed_and_confirmed(collector: Collector, tmp_path: Path)
         assert not Admin(j).status().needs_operator
 
 
+@pytest.mark.parametrize("has_name", [True, False])
+def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path, has_name: bool) -> None:
+    with journal.open(tmp_path / "live") as j:
+        j.backup(tmp_path / "copy")
+    with closing(App(tmp_path / "copy", grace=0)) as app, mounted(app, allow_writes=True) as client:
+
+        @app.effect(once_per=lambda to: to)
+        def mail(to: str) -> str:
+            return "sent again"
+
+        mail.reconcile(lambda to: f"<b>{to}")
+        app.journal.confirm_restored()
+        for to in ("ann", "ben", "cat"):
+            if has_name:
+                with pytest.raises(journal.EffectUncertainError):
+                    mail(to)
+            else:
+                app.journal.effect(to, run=lambda: "sent again", reconcile=lambda _, to=to: f"<b>{to}")
+        assert "new effects look up first" in client.get("").text
+
+        first = Admin(app.journal).attention()[0].record.key
+        one = Form(client, f"effect?key={json.dumps(first)}", action="as-found")
+        assert "The found result was accepted" in one.send().text
+        rest = Form(client, "effects", action="as-found")
+        assert one.choices[0] == rest.choices[0] == "as-found"
+        assert "&lt;b&gt;ben" in rest.page.text
+        assert "Resolved 2 effects" in rest.send().text
+        assert rest.send().status_code == 409
+        assert [each.proof for each in app.journal.effects(phase="accepted")] == ["<b>ann", "<b>ben", "<b>cat"]
+
+
 def test_search_finds_a_label_by_its_value(collector: Collector) -> None:
     collector.submit("in-1", customer="cus_7")
     collector.submit("in-2", customer="cus_8")
