@@ -252,3 +252,20 @@ def test_memory_does_not_grow_with_the_logs(intent: str, options: list[str]) -> 
             tracemalloc.stop()
 
     assert 1.5 * peak_bytes(600) > peak_bytes(2_400)
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+@pytest.mark.usefixtures("intent")
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+def test_logs_are_listed_and_applied_on_postgres(app: App, postgres_url: str) -> None:
+    app.journal.append("orders", 1, op_id="7")
+    journal.restore("copy", postgres_url)
+    command = ("store", "confirm-restored", postgres_url, "--logs", LOG)
+
+    lost, _ = run_json(*command, "--dry-run")
+    run_json(*command, "--reason", "disk failure")
+
+    assert (lost["lost"], lost["op_id"]) == ("event", "7")
+    with journal.open(postgres_url, grace=0) as j:
+        assert isinstance(j.effect("mail-17", run=lambda: "sent again"), journal.Uncertain)
