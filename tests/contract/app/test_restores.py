@@ -18,7 +18,7 @@ from journal import Accepted, App, Intent, NotPerformed, Uncertain
 from journal._core.effects import lost
 from journal.admin import Admin
 from journal.testing import ManualClock
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 WEEK = 7 * 86_400
 
@@ -124,9 +124,9 @@ def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> 
     new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
     pay = app.effect(name="pay", idempotent=True)(lambda reference: shop.send(f"pay {reference}"))
     checkout = app.handler(name="checkout")(lambda _: pay(new_id()))
-    shop.lose(lambda: (checkout.submit("7", id="7"), app.recover()))
+    shop.lose(lambda: (checkout.submit(Placed(), id="7"), app.recover()))
     shop.j.confirm_restored(logs=shop.logs)
-    checkout.submit("7", id="7")
+    checkout.submit(Placed(), id="7")
     app.recover()
     assert (len(shop.sent), [job.status for job in app.jobs()]) == (1, ["parked"])
 
@@ -135,11 +135,44 @@ def test_job_parks_if_the_lookup_of_its_second_equal_call_finds_a_result(shop: S
     app = shop.app
     remind = app.effect(name="remind")(lambda to: shop.send(to.lower()))
     remind.reconcile(lambda to: to if to in shop.sent else None)
-    app.handler(name="dun")(lambda to: [remind(to), remind(to)]).submit("ann", id="1")
+    app.handler(name="dun")(lambda _: [remind("ann"), remind("ann")]).submit(Placed(), id="1")
     shop.lose()
     shop.j.confirm_restored()
     app.recover()
     assert (shop.sent, [job.status for job in app.jobs()]) == (["ann"], ["parked"])
+
+
+@pytest.mark.parametrize("route", ["job", "reaction"])
+@pytest.mark.parametrize("has_logs, status", [(True, "parked"), (False, "completed")])
+def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str, has_logs: bool, status: str) -> None:
+    app = shop.app
+    mail = app.effect(name="mail")(lambda: shop.send("second mail"))
+    mail.reconcile(lambda: "earlier mail")
+    if route == "job":
+        app.handler(name="notify")(lambda _: mail()).submit(Placed(), id="1")
+    else:
+        app.handler(name="notify", on=Placed, start="beginning")(lambda _: mail())
+    shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
+    app.recover()
+    assert [job.status for job in app.jobs()] == ["waiting"]
+    shop.j.confirm_restored(logs=shop.logs if has_logs else ())
+    app.recover()
+    assert (shop.sent, [job.status for job in app.jobs()]) == (["mail"], [status])
+
+
+def test_consumer_holds_a_found_result_until_the_confirmation(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
+    find = mock.Mock(return_value="earlier mail")
+    intents = [Intent("k", run=shop.send, reconcile=find)]
+    j, retry = shop.j, journal.Retry(initial=0.001)
+    consumer = BackgroundCall(lambda: j.consume("mails", intents=lambda _: intents, start="beginning", retry=retry))
+    wait_until(lambda: find.call_count > 1 or j.record("k") is not None)
+    assert j.record("k") is None
+    j.confirm_restored(logs=shop.logs)
+    wait_until(lambda: j.record("k") is not None)
+    assert shop.doubt() == ("found-after-restore", "earlier mail")
+    shop.app.close()
+    consumer.result()
 
 
 def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Shop) -> None:

@@ -36,7 +36,7 @@ class Result:
         return [("repeated", each) for each in repeated] + [("lost", each) for each in lost]
 
     def _may_lose(self, order: Order, *, has_logs: bool) -> bool:
-        # Until the confirmation, the journal has not seen the logs, and accepts what a lookup finds.
+        # Until the confirmation, direct calls and `recover` accept what a lookup finds.
         is_excused = any([order.name, each] in self.faults for each in ("kill-before", "mistaken-before-confirmation"))
         return order.kind == "customer" and (is_excused or not has_logs)
 

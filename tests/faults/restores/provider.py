@@ -46,7 +46,8 @@ class Provider:
     def look_up(self, order: Order) -> str:
         self._reach(order, "kill-lookup")
         if found := self._search(order, order.kind):
-            if order.name not in found and (self.directory / "unconfirmed").exists():
+            cannot_wait = order.route in {"direct", "recover"}
+            if cannot_wait and order.name not in found and (self.directory / "unconfirmed").exists():
                 append_line(self.directory / "faults", [order.name, "mistaken-before-confirmation"])
             return found[-1]
         raise NotPerformed("not found")
