@@ -141,6 +141,35 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
     LOG.write_text(lines[5] + lines[1] + lines[4])
 
     assert losses("first", "last") == [("lines", 1, 1), ("lines", 3, 4)]
+    assert "lack positions 3 to 4" in run(*CONFIRM, "--logs", LOG).stderr
+
+
+def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytest.LogCaptureFixture) -> None:
+    app.journal.append_all("orders", [("1", 1), ("2", 2)])
+    app.journal.backup("copy")
+    LOG.write_text(LOG.read_text().splitlines(keepends=True)[0])
+
+    assert losses("first", "last") == [("lines", 2, 2)]
+    with journal.open("copy") as j:
+        j.confirm_restored(logs=[LOG])
+    assert "old_logs_incomplete" in caplog.text
+
+
+@pytest.mark.usefixtures("intent")
+def test_dry_run_has_totals_and_ignores_the_jump_of_an_earlier_restore() -> None:
+    journal.restore("copy", "earlier")
+    with journal.open("earlier", logger=json_logger(LOG)) as j:
+        j.append("orders", 1, op_id="7")
+
+    assert "1 effect, 1 event. Warnings about the logs: 0." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
+
+
+def test_cut_last_line_causes_only_a_warning(intent: str) -> None:
+    LOG.write_text(intent + intent.partition("mail-17")[0] + "mail-1")
+
+    assert "last line of old.log is cut off" in run(*CONFIRM, "--logs", LOG).stderr
+    assert is_confirmed()
+    assert isinstance(call("mail-17"), journal.Uncertain)
 
 
 @pytest.mark.parametrize(
@@ -149,7 +178,7 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
         (lambda line, _: gzip.compress(line)[:-9], "cannot read bad.log"),
         (lambda line, _: bytes(range(256)), "bad.log has no lines of journal"),
         (lambda line, own_id: line.replace(own_id, b"0" * 32), "bad.log has no lines of journal"),
-        (lambda line, _: line.partition(b"mail-17")[0] + b"mail-1", "line 1 of bad.log"),
+        (lambda line, _: line.partition(b"mail-17")[0] + b"mail-1\n", "line 1 of bad.log"),
         (lambda line, _: line.replace(b"key", b"other"), "line 1 of bad.log"),
         (lambda line, _: line.replace(b"position", b"other"), "line 1 of bad.log"),
     ],

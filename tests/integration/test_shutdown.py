@@ -123,7 +123,9 @@ def test_command_logs_info_events_unless_logging_is_configured(
     tmp_path: Path, capfd: pytest.CaptureFixture[str], command: list[str], setup: str, lines: int
 ) -> None:
     with hanging_worker(tmp_path, TO_THREAD, *command, setup=f"from logging import basicConfig, getLogger; {setup}"):
-        assert capfd.readouterr().err.count("job_started") == lines
+        output = capfd.readouterr().err
+        assert output.count("job_started") == lines
+        assert ("drops INFO lines" in output) == (lines == 0)
 
 
 def has_worker(directory: Path) -> bool:

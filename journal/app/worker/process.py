@@ -58,6 +58,11 @@ def default_logging() -> Iterator[None]:
             stack.callback(logger.removeHandler, handler)
             logger.setLevel(logging.INFO)
             stack.callback(logger.setLevel, logging.NOTSET)
+        if not logger.isEnabledFor(logging.INFO):
+            sys.stderr.write(
+                "journal: the logger 'journal' drops INFO lines, which a restore needs to avoid repeating effects; "
+                "set its level to INFO, unless the app has its own logger\n"
+            )
         yield
 
 
