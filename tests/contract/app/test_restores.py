@@ -295,3 +295,88 @@ def test_async_journal_confirms_with_logs(shop: Shop) -> None:
     shop.app.close()
     asyncio.run(confirm())
     assert shop.j.effect("k", run=shop.send) == Uncertain()
+
+
+def attempt(shop: Shop, run: Callable[[], object], *, window: int) -> None:
+    shop.j.recover(0, intents=lambda _: [Intent("k", run=run, idempotency_window=window)])
+
+
+def test_new_attempt_does_not_restart_the_window_of_a_logged_effect(shop: Shop) -> None:
+    shop.lose(lambda: attempt(shop, shop.send, window=90))
+    shop.j.confirm_restored(logs=shop.logs)
+    attempt(shop, lambda: 1 / 0, window=90)
+    shop.clock.advance(60)
+    attempt(shop, shop.send, window=90)
+    assert shop.sent == ["mail"]
+
+
+def test_logged_doubt_keeps_the_window_closed_at_the_next_restore(shop: Shop) -> None:
+    shop.lose(lambda: attempt(shop, shop.send, window=30))
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.logs[0].write_text("")
+    shop.j.append("orders", Placed(), op_id="later")
+    shop._backup = shop._backup.with_name("newer")
+    shop.j.backup(shop._backup)
+    attempt(shop, shop.send, window=30)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    attempt(shop, shop.send, window=90)
+    assert shop.doubt() == ("result-lost", None)
+
+
+def deny(shop: Shop) -> None:
+    record = shop.j.record("k")
+    assert record is not None
+    shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
+
+
+def test_repeated_decision_of_an_operator_does_not_repeat_a_logged_effect(shop: Shop) -> None:
+    def resend() -> None:
+        assert shop.j.effect("k", run=shop.send) == Uncertain()
+        deny(shop)
+        shop.j.effect("k", run=shop.send)
+
+    with pytest.raises(journal.JournalError):
+        shop.j.effect("k", run=lambda: 1 / 0)
+    shop.lose(resend)
+    shop.j.confirm_restored(logs=shop.logs)
+    resend()
+    assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
+    resend()
+    assert shop.sent == ["mail", "mail"]
+
+
+def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop) -> None:
+    app, references = shop.app, ["refused", "paid"]
+    pay = app.effect(name="pay", idempotent=True)(lambda reference: provider(reference))  # noqa: PLW0108
+    provider = mock.Mock(side_effect=[NotPerformed("no"), "paid", "paid again"])
+    checkout = app.handler(name="checkout")(lambda _: pay(references[0]))
+    checkout.submit(Placed(), id="7")
+    shop.lose(app.recover)
+    shop.j.confirm_restored()
+    references.reverse()
+    app.recover()
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    references.reverse()
+    app.recover()
+    assert (provider.call_count, [job.status for job in app.jobs()]) == (2, ["parked"])
+
+
+def test_later_refusal_does_not_erase_a_logged_success(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored()
+    with pytest.raises(journal.EffectFailedError):
+        shop.j.effect("k", run=refuse)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.effect("k", run=shop.send)
+    assert shop.doubt() == ("result-lost", None)
+
+
+def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
+    shop.lose(lambda: [shop.j.effect(key, run=shop.send) for key in "ab"])
+    shop.j.confirm_restored()
+    shop.j.effect("a", run=shop.send)
+    shop.j.confirm_restored(logs=shop.logs)
+    assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
