@@ -458,7 +458,7 @@ def test_once_per_cannot_return_an_event(new_app: NewApp) -> None:
     def send(event: Committed[Placed]) -> None:
         sent.append(event)
 
-    mail = app.handler(on=Placed, name="mail", retry=Retry(attempts=1))(lambda event: send(event=event))
+    mail: Any = app.handler(on=Placed, name="mail", retry=Retry(attempts=1))(lambda event: send(event=event))
     event = app.journal.append("order-1", Placed(1), op_id="a")
 
     assert (app.recover().parked, sent) == (1, [])

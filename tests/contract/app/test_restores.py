@@ -123,7 +123,7 @@ def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> 
     app = shop.app
     new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
     pay = app.effect(name="pay", idempotent=True)(lambda reference: shop.send(f"pay {reference}"))
-    checkout = app.handler(name="checkout")(lambda _: pay(new_id()))
+    checkout: Any = app.handler(name="checkout")(lambda _: pay(new_id()))
     shop.lose(lambda: (checkout.submit(Placed(), id="7"), app.recover()))
     shop.j.confirm_restored(logs=shop.logs)
     checkout.submit(Placed(), id="7")
@@ -135,7 +135,8 @@ def test_job_parks_if_the_lookup_of_its_second_equal_call_finds_a_result(shop: S
     app = shop.app
     remind = app.effect(name="remind")(lambda to: shop.send(to.lower()))
     remind.reconcile(lambda to: to if to in shop.sent else None)
-    app.handler(name="dun")(lambda _: [remind("ann"), remind("ann")]).submit(Placed(), id="1")
+    dun: Any = app.handler(name="dun")(lambda _: [remind("ann"), remind("ann")])
+    dun.submit(Placed(), id="1")
     shop.lose()
     shop.j.confirm_restored()
     app.recover()
@@ -149,7 +150,8 @@ def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str,
     mail = app.effect(name="mail")(lambda: shop.send("second mail"))
     mail.reconcile(lambda: "earlier mail")
     if route == "job":
-        app.handler(name="notify")(lambda _: mail()).submit(Placed(), id="1")
+        notify: Any = app.handler(name="notify")(lambda _: mail())
+        notify.submit(Placed(), id="1")
     else:
         app.handler(name="notify", on=Placed, start="beginning")(lambda _: mail())
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
@@ -350,7 +352,7 @@ def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop)
     app, references = shop.app, ["refused", "paid"]
     pay = app.effect(name="pay", idempotent=True)(lambda reference: provider(reference))  # noqa: PLW0108
     provider = mock.Mock(side_effect=[NotPerformed("no"), "paid", "paid again"])
-    checkout = app.handler(name="checkout")(lambda _: pay(references[0]))
+    checkout: Any = app.handler(name="checkout")(lambda _: pay(references[0]))
     checkout.submit(Placed(), id="7")
     shop.lose(app.recover)
     shop.j.confirm_restored()
