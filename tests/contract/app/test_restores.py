@@ -382,3 +382,60 @@ def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     shop.j.effect("a", run=shop.send)
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
+
+
+@pytest.mark.parametrize("is_undone, requests", [(False, 1), (True, 2)])
+def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
+    shop: Shop, is_undone: bool, requests: int
+) -> None:
+    def find_slowly(_: object) -> None:
+        shop.clock.advance(60)
+        if is_undone:
+            refuse()
+
+    shop.lose(lambda: attempt(shop, shop.send, window=90))
+    shop.j.confirm_restored(logs=shop.logs)
+    find = mock.Mock(side_effect=find_slowly)
+    shop.j.recover(0, intents=lambda _: [Intent("k", run=shop.send, reconcile=find, idempotency_window=90)])
+    assert (len(shop.sent), find.call_count) == (requests, 2)
+
+
+def test_doubt_before_the_confirmation_does_not_hide_a_logged_success(shop: Shop) -> None:
+    def back_up_and_send() -> str:
+        shop.j.backup(shop._backup)
+        return shop.send()
+
+    shop.j.effect("k", run=back_up_and_send)
+    shop.restore()
+    assert shop.j.effect("k", run=shop.send) == Uncertain()
+    shop.j.confirm_restored(logs=shop.logs)
+    deny(shop)
+    shop.j.effect("k", run=shop.send)
+    assert shop.sent == ["mail"]
+    assert shop.doubt() == ("result-lost", None)
+
+
+def test_logged_refusal_does_not_restart_the_window_of_an_earlier_attempt(shop: Shop) -> None:
+    def time_out() -> None:
+        shop.send()
+        raise TimeoutError
+
+    def work() -> None:
+        attempt(shop, time_out, window=90)
+        attempt(shop, refuse, window=90)
+
+    shop.lose(work)
+    shop.j.confirm_restored(logs=shop.logs)
+    attempt(shop, lambda: 1 / 0, window=90)
+    shop.clock.advance(60)
+    attempt(shop, shop.send, window=90)
+    assert shop.sent == ["mail"]
+
+
+def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(shop: Shop) -> None:
+    provider = mock.Mock(side_effect=["paid", NotPerformed("no")])
+    intents = [Intent("k", run=provider, idempotent=True)]
+    shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.recover(0, intents=lambda _: intents)
+    assert (provider.call_count, Admin(shop.j).effect("k").may_have_happened) == (2, True)
