@@ -5,6 +5,7 @@ import contextlib
 import logging
 import uuid
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -416,20 +417,21 @@ def test_doubt_before_the_confirmation_does_not_hide_a_logged_success(shop: Shop
 
 
 def test_logged_refusal_does_not_restart_the_window_of_an_earlier_attempt(shop: Shop) -> None:
-    def time_out() -> None:
-        shop.send()
-        raise TimeoutError
+    app = shop.app
+    provider = mock.Mock(side_effect=[TimeoutError, NotPerformed("no"), TimeoutError, "paid again"])
+    pay = app.effect(name="pay", idempotent=timedelta(hours=1))(lambda: provider("order"))
+    checkout: Any = app.handler(name="checkout")(lambda _: pay())
 
-    def work() -> None:
-        attempt(shop, time_out, window=90)
-        attempt(shop, refuse, window=90)
+    def try_twice() -> None:
+        app.recover()
+        shop.clock.advance(2000)
+        app.recover()
 
-    shop.lose(work)
+    checkout.submit(Placed(), id="7")
+    shop.lose(try_twice)
     shop.j.confirm_restored(logs=shop.logs)
-    attempt(shop, lambda: 1 / 0, window=90)
-    shop.clock.advance(60)
-    attempt(shop, shop.send, window=90)
-    assert shop.sent == ["mail"]
+    try_twice()
+    assert (provider.call_count, [job.status for job in app.jobs()]) == (3, ["parked"])
 
 
 def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(shop: Shop) -> None:
@@ -438,4 +440,6 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.recover(0, intents=lambda _: intents)
-    assert (provider.call_count, Admin(shop.j).effect("k").may_have_happened) == (2, True)
+    detail = Admin(shop.j).effect("k")
+    assert detail is not None
+    assert (provider.call_count, detail.may_have_happened) == (2, True)
