@@ -43,6 +43,7 @@ def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monk
 
     job, consumer = json.loads(printed)
     assert job["exception"]["values"][-1]["value"] == "no such card"
+    assert not any("vars" in frame for frame in job["exception"]["values"][-1]["stacktrace"]["frames"])
     assert consumer["logentry"]["message"].startswith("consumer_stuck")
     assert consumer["extra"]["attempt"] == 10
     assert "ZeroDivisionError" in consumer["extra"]["error"]
