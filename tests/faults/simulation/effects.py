@@ -134,7 +134,7 @@ class EffectSimulation(Simulation):
         if self.restored_head() is not None:
             for provider in providers:
                 self._probe(provider)
-            self.finish("confirm", methodcaller("confirm_restored"))
+            self.finish("confirm", methodcaller("confirm_restored", look_up_for=0))
 
         stops = set()
         while (first := self.finish("recover", (recovery := Recovery(self)).run)).stopped:

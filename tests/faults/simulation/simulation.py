@@ -320,4 +320,4 @@ class Simulation(Scheduler, abc.ABC):
         if self.restored_head() is not None:
             for provider in set(self.providers.values()):
                 provider.allowed += 1
-            self.start("confirm", lambda j: j.confirm_restored())
+            self.start("confirm", lambda j: j.confirm_restored(look_up_for=0))
