@@ -3,6 +3,8 @@
 import contextlib
 import logging
 import re
+import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -13,7 +15,7 @@ from pathlib import Path
 
 from journal import Accepted, App, Committed, Intent, NotPerformed, Retry, Transaction
 from journal.admin import Admin
-from journal.errors import EffectFailedError, EffectUnresolvedError
+from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError
 from tests.faults.crash.support.processes import TIMEOUT_SECONDS
 from tests.faults.restores.provider import LOOKUP_KINDS, Order, Provider
 from tests.support.lines import append_line
@@ -43,6 +45,7 @@ def place(tx: Transaction, order: Order) -> None:
 
 class Service:
     def __init__(self, location: str, directory: Path) -> None:
+        self._location = location
         self.provider = provider = Provider(directory)
         self.app = app = App(location, operation=Queued | Placed | Chained, grace=0, concurrency=1)
 
@@ -128,7 +131,14 @@ class Service:
         for record in list(self.app.journal.effects(phase="uncertain")):
             name = re.findall(r"order-\d+b?", str(record.key))[0]
             outcome = Accepted(name) if self.provider.counts()[name] else NotPerformed("not delivered")
-            Admin(self.app.journal).resolve(record.key, outcome, actor="operator", reason="checked")
+            resolve = partial(Admin(self.app.journal).resolve, record.key, outcome, actor="operator", reason="checked")
+            try:
+                resolve()
+            except EffectInFlightError as error:  # A restored database cannot know that the backup's processes ended.
+                assert error.silent_owner
+                command = ["journal", "store", "owners", "retire", self._location, error.silent_owner]
+                subprocess.run([sys.executable, "-m", *command], check=True)
+                resolve()
             append_line(self.provider.directory / "decisions", name)
 
     def _intents(self, event: Committed[Queued]) -> list[Intent]:
