@@ -3,10 +3,12 @@
 import contextlib
 import json
 import os
+import select
 import signal
 import socket
 import subprocess
 import threading
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -164,12 +166,14 @@ class Server:
                 pass_fds=[descriptor],
                 start_new_session=True,  # so that kill() includes the workers
             )
-        with self.client() as client:
-            while True:
+        # Send only one request. Abandoned ones would stay in the socket's queue, and count towards `--max-requests`.
+        with contextlib.closing(HTTPConnection(*self._socket.getsockname())) as connection:
+            connection.request("GET", "/health")
+            while not select.select([connection.sock], [], [], 0.2)[0]:
                 assert self.is_running, self.log()
-                with contextlib.suppress(httpx.TransportError):
-                    if client.get("/health", timeout=0.2).is_success:
-                        return
+            with connection.getresponse() as response:
+                assert response.status == 200, self.log()
+                response.read()
 
     def client(self) -> httpx.Client:
         # The tests use plain HTTP, and loading CA certificates is slow.

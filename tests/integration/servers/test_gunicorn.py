@@ -21,7 +21,7 @@ CONFIG = Path(__file__).with_name("gunicorn_config.py")
 def start(server: Server, opened: str, worker_count: int, *options: str, **environment: str) -> None:
     command = [sys.executable, "-m", "gunicorn", "--config", str(CONFIG), "--bind", "fd://{fd}"]
     server.start(*command, "--workers", str(worker_count), *options, PAYMENTS_OPENED=opened, **environment)
-    wait_until(lambda: len(server.events("forked")) >= worker_count)  # health checks can trigger --max-requests
+    wait_until(lambda: len(server.events("forked")) >= worker_count)
 
 
 def pay(server: Server, name: str, path: str = "/payments/") -> Any:
