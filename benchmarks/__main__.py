@@ -14,7 +14,16 @@ from typing import Any
 
 from benchmarks.measure import Options
 
-SUITES = ("events", "jobs", "lock", "flow", "service", "backlog", "retention")
+SUITES = {
+    "events": "events.suite",
+    "jobs": "jobs.suite",
+    "lock": "lock",
+    "flow": "jobs.flow",
+    "service": "service",
+    "backlog": "jobs.backlog",
+    "retention": "jobs.retention",
+}
+"""The module of each suite."""
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
 
@@ -92,7 +101,7 @@ def main() -> None:
             options = Options(
                 Path(disk), Path(memory), args.quick, rounds, args.only, round_trips_ms, args.baseline, args.input
             )
-            importlib.import_module(f"benchmarks.{suite}").run(options)
+            importlib.import_module(f"benchmarks.{SUITES[suite]}").run(options)
 
 
 if __name__ == "__main__":

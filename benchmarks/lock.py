@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.event_workloads import take
-from benchmarks.events import SMALL_EVENTS
-from benchmarks.fleet import Load, fleet, new_location
+from benchmarks.events.suite import SMALL_EVENTS
+from benchmarks.events.workloads import take
+from benchmarks.jobs.fleet import Load, fleet, new_location
 from tests.support.postgres import Cluster, connect, programs
 
 EVENTS = [(1, 1, 300), (8, 1, 800), (64, 1, 2_000), (1, 10, 2_000), (1, 100, 5_000)]

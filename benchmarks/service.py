@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks import measure, servers
-from benchmarks.fleet import new_location
+from benchmarks.jobs.fleet import new_location
 from journal import App, Committed, Transaction
 from tests.support.postgres import Cluster, programs
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks import counts
+from benchmarks.jobs import counts
 
 
 @pytest.mark.parametrize("measure", counts.MEASURES)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.retention import BYTES_PER_JOB_MAX, Service
+from benchmarks.jobs.retention import BYTES_PER_JOB_MAX, Service
 from tests.support.postgres import sql
 
 JOBS = 300

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from benchmarks.__main__ import SUITES
 from tests.integration.docs import pages
 from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands
 from tests.support import cli
@@ -98,7 +99,7 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
     named = re.findall(r"`((?:journal|recovery|tests|benchmarks|docs)/[\w/.\-]*)(?:::(\w+))?`", text)
     scripts = re.findall(r"python -m benchmarks (\w+)", text)
     missing = [path for path, _ in named if not (ROOT / path).exists()]
-    missing += [script for script in scripts if not (ROOT / "benchmarks" / f"{script}.py").exists()]
+    missing += [script for script in scripts if script not in SUITES]
     missing += [link for link in re.findall(r"\]\(([\w/.\-]+)[#)]", text) if not (page.parent / link).exists()]
     missing += [
         f"{path}::{test}"

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.event_stores import COPIED_ITEMS, COUNT, ITEMS, Store
+from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, Store
 
 Round = Callable[[], float]
 

@@ -18,9 +18,11 @@ from typing import Any
 import msgspec
 
 import journal
-from benchmarks import event_commands, event_history, event_types, event_workloads as workloads, measure, servers
-from benchmarks.event_stores import Store, open_store
-from benchmarks.event_workloads import Round, check, take
+from benchmarks import measure, servers
+from benchmarks.events import commands, history, types, workloads
+from benchmarks.events.stores import Store
+from benchmarks.events.systems import open_store
+from benchmarks.events.workloads import Round, check, take
 from tests.support.postgres import programs, sql, with_schema
 
 SMALL_EVENTS = [{"type": "deposited", "cents": number, "reference": f"payment-{number}"} for number in range(1_000)]
@@ -117,13 +119,13 @@ class Comparison:
         quiet.setLevel(logging.ERROR)  # Each passed effect logs a warning.
         few, many = (2, 20) if self.options.quick else (20, 200)
         rows = []
-        for label, prepare in event_history.HISTORIES.items():
+        for label, prepare in history.HISTORIES.items():
             with ExitStack() as stack:
                 cases = {}
                 for count in (few, many):
                     opened = stack.enter_context(journal.open(self._new_location(stack), logger=quiet))
                     prepare(opened, count)
-                    cases[count] = partial(event_history.request_ms, opened)
+                    cases[count] = partial(history.request_ms, opened)
                 times = measure.in_rounds(cases, self.options.rounds)
             rows.append([label, *_growth(times[few], times[many], 1.4)])
         measure.print_table(
@@ -136,10 +138,10 @@ class Comparison:
         self._progress("Types")
         few, many = 2, 60
         rows = []
-        for label, declare in event_types.KINDS.items():
+        for label, declare in types.KINDS.items():
             with ExitStack() as stack:
                 cases = {
-                    count: stack.enter_context(event_types.reading(self._new_location(stack), declare, count))
+                    count: stack.enter_context(types.reading(self._new_location(stack), declare, count))
                     for count in (few, many)
                 }
                 times = measure.in_rounds(cases, self.options.rounds)
@@ -153,8 +155,8 @@ class Comparison:
     def _execute(self) -> None:
         self._progress("Execute")
         with ExitStack() as stack:
-            opened = stack.enter_context(journal.open(self._new_location(stack), state=event_commands.BALANCE))
-            cases = {name: partial(event_commands.cpu_us, opened, way) for name, way in event_commands.WAYS.items()}
+            opened = stack.enter_context(journal.open(self._new_location(stack), state=commands.BALANCE))
+            cases = {name: partial(commands.cpu_us, opened, way) for name, way in commands.WAYS.items()}
             times = measure.in_rounds(cases, self.options.rounds)
         measure.print_table(
             "Microseconds of this process's CPU time for a request. Lower is better.",

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 
 import psutil
 
-from benchmarks import worker
+from benchmarks.jobs import worker
 from tests.support.postgres import Cluster, sql
 
-CHECKOUT = Path(__file__).resolve().parent.parent
+CHECKOUT = Path(__file__).resolve().parents[2]
 _DRAIN_SECONDS_MAX = 120
 _SETTLE_SECONDS = 0.2
 """The time for the last jobs of the warm-up to finish."""
@@ -29,7 +29,7 @@ _PLAIN_EVERY_SECONDS = 0.3
 
 
 class Load(NamedTuple):
-    """The jobs of one measurement and the workers that run them. `job` is a name that `benchmarks.worker` knows."""
+    """The jobs of one measurement and the workers that run them. `job` is a name that `benchmarks.jobs.worker` knows."""
 
     system: str
     job: str
@@ -63,7 +63,7 @@ class Saturation(NamedTuple):
 
 
 class Fleet:
-    """Processes of `benchmarks.worker` that run the library of one checkout."""
+    """Processes of `benchmarks.jobs.worker` that run the library of one checkout."""
 
     def __init__(self, processes: list[Any], counters: mmap.mmap) -> None:
         self._processes = processes

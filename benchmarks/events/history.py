@@ -4,7 +4,7 @@ import time
 from functools import partial
 from statistics import median
 
-from benchmarks.event_stores import intents
+from benchmarks.events.stores import intents
 from journal import Journal
 
 REQUESTS = 30

@@ -13,7 +13,7 @@ from statistics import median
 from typing import Any
 
 from benchmarks import measure, servers
-from benchmarks.fleet import new_location
+from benchmarks.jobs.fleet import new_location
 from journal import App
 from journal._format.job_index import LIMITS, SATURATED, TIMERS, WAITERS
 from journal._format.tables import SLOTS

@@ -14,9 +14,10 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmarks import counts, measure, servers
-from benchmarks.fleet import Fleet, Load, Saturation, fleet
-from benchmarks.worker import CALL_SECONDS, FULL_LIMIT
+from benchmarks import measure, servers
+from benchmarks.jobs import counts
+from benchmarks.jobs.fleet import Fleet, Load, Saturation, fleet
+from benchmarks.jobs.worker import CALL_SECONDS, FULL_LIMIT
 from journal import App
 from tests.support.postgres import Cluster, programs, with_schema
 

@@ -1,5 +1,7 @@
 """The journal and two hand-written event stores, behind the interface that the `events` suite measures."""
 
+# ruff: noqa: D102 - `Store` documents the methods
+
 import sqlite3
 import threading
 from abc import ABC, abstractmethod
@@ -86,7 +88,9 @@ def intents(send: Callable[[Any], object], committed: journal.Committed) -> list
     return [journal.Intent(key, run=lambda: send(committed.operation), reconcile=lambda _: None)]
 
 
-class _Journal(Store):
+class JournalStore(Store):
+    """The journal, on LMDB or PostgreSQL."""
+
     def __init__(self, location: str) -> None:
         self._location = location
         self._checkpoint = 0
@@ -172,7 +176,9 @@ class _HandWritten(Store):
         return count
 
 
-class _SQLite(_HandWritten):
+class SQLite(_HandWritten):
+    """A table of events and a table of effects."""
+
     def __init__(self, directory: str) -> None:
         super().__init__()
         self._writer = threading.Lock()  # With a connection each, threads would sleep in SQLite's busy handler.
@@ -216,7 +222,9 @@ class _SQLite(_HandWritten):
         self._database.close()
 
 
-class _LMDB(_HandWritten):
+class BareLMDB(_HandWritten):
+    """A log and an index of its streams."""
+
     def __init__(self, directory: str) -> None:
         super().__init__()
         self._writer = threading.Lock()
@@ -253,13 +261,3 @@ class _LMDB(_HandWritten):
 
     def close(self) -> None:
         self._environment.close()
-
-
-def open_store(system: str, location: str) -> Store:
-    """Open or create a system's store in a directory, or in the schema at a URL."""
-    if system.startswith("eventsourcing"):
-        from benchmarks.event_sourcing import EventSourcing
-
-        return EventSourcing(location, functions=system.endswith("with functions"))
-    classes: dict[str, Callable[[str], Store]] = {"journal": _Journal, "SQLite": _SQLite, "bare LMDB": _LMDB}
-    return classes[system](location)

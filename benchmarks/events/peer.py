@@ -16,7 +16,7 @@ from eventsourcing.application import AggregateNotFoundError, Application
 from eventsourcing.persistence import Tracking
 from eventsourcing.projection import ApplicationSubscription
 
-from benchmarks.event_stores import SNAPSHOT_EVERY, Store
+from benchmarks.events.stores import SNAPSHOT_EVERY, Store
 
 PAGE_EVENTS = 1_000
 """The size of a page of the log. The default of 10 would make reading it slow."""

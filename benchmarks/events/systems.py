@@ -1,0 +1,15 @@
+"""The systems that the `events` suite compares, by name."""
+
+from collections.abc import Callable
+
+from benchmarks.events.stores import BareLMDB, JournalStore, SQLite, Store
+
+
+def open_store(system: str, location: str) -> Store:
+    """Open or create a system's store in a directory, or in the schema at a URL."""
+    if system.startswith("eventsourcing"):
+        from benchmarks.events.peer import EventSourcing
+
+        return EventSourcing(location, functions=system.endswith("with functions"))
+    classes: dict[str, Callable[[str], Store]] = {"journal": JournalStore, "SQLite": SQLite, "bare LMDB": BareLMDB}
+    return classes[system](location)
