@@ -443,3 +443,14 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     detail = Admin(shop.j).effect("k")
     assert detail is not None
     assert (provider.call_count, detail.may_have_happened) == (2, True)
+
+
+def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
+    mail = shop.app.effect(name="mail")(shop.send)
+    notify: Any = shop.app.handler(name="notify")(lambda _: mail())
+    shop.lose()
+    shop.j.confirm_restored()
+    notify.submit(Placed(), id="1")
+    with mock.patch.object(lost, "review", wraps=lost.review) as review:
+        shop.app.recover()
+    assert (shop.sent, review.call_count) == (["mail"], 1)
