@@ -454,3 +454,24 @@ def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
     with mock.patch.object(lost, "review", wraps=lost.review) as review:
         shop.app.recover()
     assert (shop.sent, review.call_count) == (["mail"], 1)
+
+
+def clear(shop: Shop) -> None:
+    shop.j.clear_effect("k", reason="send it again")
+
+
+@pytest.mark.parametrize("decide, is_row_saved", [(deny, False), (deny, True), (clear, False)])
+def test_logged_decision_of_an_operator_overrules_a_logged_success(
+    shop: Shop, decide: Callable[[Shop], None], is_row_saved: bool
+) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored(logs=shop.logs)
+    if is_row_saved:
+        shop._backup = shop._backup.with_name("newer")
+        shop.j.backup(shop._backup)
+    shop.j.effect("k", run=shop.send)
+    decide(shop)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.effect("k", run=shop.send, reconcile=lambda _: "earlier mail")
+    assert shop.doubt() == ("found-after-restore", "earlier mail")
