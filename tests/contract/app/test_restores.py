@@ -475,3 +475,36 @@ def test_logged_decision_of_an_operator_overrules_a_logged_success(
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.effect("k", run=shop.send, reconcile=lambda _: "earlier mail")
     assert shop.doubt() == ("found-after-restore", "earlier mail")
+
+
+@pytest.mark.parametrize("clears_first", [False, True])
+def test_repeated_clearing_does_not_repeat_a_logged_effect(shop: Shop, clears_first: bool) -> None:
+    def resend() -> None:
+        clear(shop)
+        shop.j.effect("k", run=shop.send)
+
+    shop.j.effect("k", run=lambda: "bounced")
+    shop.lose(resend)
+    if clears_first:
+        clear(shop)
+    shop.j.confirm_restored(logs=shop.logs)
+    resend()
+    assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
+
+
+@pytest.mark.parametrize("options", [{"idempotent": False}, {"idempotency_window": 30}])
+def test_logs_that_are_added_after_a_refused_attempt_prevent_a_repeat(shop: Shop, options: dict[str, Any]) -> None:
+    def call(run: Callable[[], object]) -> None:
+        shop.j.recover(0, intents=lambda _: [Intent("k", run=run, **options)])
+
+    shop.lose(lambda: call(shop.send))
+    shop.j.confirm_restored()
+    call(refuse)
+    shop.j.confirm_restored(logs=shop.logs)
+    call(shop.send)
+    assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
+    deny(shop)
+    call(refuse)
+    shop.j.confirm_restored(logs=shop.logs)
+    call(shop.send)
+    assert shop.sent == ["mail", "mail"]
