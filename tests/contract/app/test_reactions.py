@@ -394,6 +394,8 @@ def test_save_cursor_only_moves_a_reaction_forward(new_app: NewApp) -> None:
     for position, stream in [(0, None), (passed.position, "order-2")]:
         with pytest.raises(ValueError, match="only moves forward"):
             app.journal.save_cursor("on/mail", position, stream=stream)
+    with pytest.raises(ValueError, match="retire that handler"):
+        app.journal.delete_cursor("on/mail")
     app.recover()
 
     assert seen == ["next"]
