@@ -378,6 +378,23 @@ def test_erasure_names_the_remedy_for_a_failing_read_model(shop: Shop) -> None:
         Admin(shop.app.journal).erase_stream("till", actor="eve", reason="asked")
 
 
+def test_erasure_waits_for_a_refused_read_model_only_once_it_has_started(shop: Shop) -> None:
+    shop.sell(1)
+    shop.deploy().rebuild()
+    shop.deploy(name="turnover")
+    with pytest.raises(ValueError, match="undeclared read model"):
+        shop.app.recover()
+    admin = Admin(shop.app.journal)
+    assert admin.erase_stream("till", actor="eve", reason="asked") == 1
+    shop.app.journal.reset("till")
+
+    shop.app.journal.delete_cursor("sales")
+    shop.app.recover()
+    shop.sell(2)
+    with pytest.raises(InvalidCompactionError, match="turnover"):
+        admin.erase_stream("till", actor="eve", reason="asked")
+
+
 def test_function_that_does_not_return_is_reported_as_hung(shop: Shop, clock: Clock) -> None:
     shop.app = App(shop.location, clock=clock)
     block = BlockingStub()
