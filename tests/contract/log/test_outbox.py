@@ -10,6 +10,7 @@ import journal
 from journal._core.log import outbox
 from journal._format.records import OutboxRow
 from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
+from journal.admin import Admin
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
 
@@ -45,6 +46,17 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
             j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 5))
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
+
+
+def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:
+    with open_with_entries(tmp_path, ("waiting", "secret")) as j:
+        j.append_across([("s", "stored", "secret"), ("other", "stored", "secret")])
+        admin = Admin(j)
+        assert admin.erase_stream("other", actor="eve", reason="asked") == 1
+        with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):
+            admin.erase_stream("s", actor="eve", reason="asked")
+        j.drain()
+        assert admin.erase_stream("s", actor="eve", reason="asked") == 2
 
 
 def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) -> None:
