@@ -19,7 +19,7 @@ from journal import (
     Retry,
     Transaction,
 )
-from journal.errors import InvalidOperationError, OperationRefusedError
+from journal.errors import InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.values import AlreadyCommitted
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
@@ -204,13 +204,27 @@ def test_reset_does_not_change_a_replay(site: Site, app: App) -> None:
     assert (status(job), stock(app), seen[1]) == (COMPLETED, [], seen[0])
 
 
-@pytest.mark.parametrize("removal", ["compact", "erase"])
-def test_removed_event_parks_the_job_until_that_is_accepted(site: Site, app: App, removal: str) -> None:
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_compaction_waits_for_the_job_whose_command_stored_an_event(site: Site, app: App, is_reset: bool) -> None:
+    earlier = app.journal.append("stock", 1, op_id="earlier")
     job, seen = start(app, [(change, 1)])
-    if removal == "compact":
+    other = app.journal.append("other", 1, op_id="other")
+    if is_reset:
+        app.journal.reset("stock")
+
+    app.journal.compact("stock", earlier.position)
+    app.journal.compact("other", other.position)
+    with pytest.raises(InvalidCompactionError, match="to replay its command; let it finish or cancel it"):
         app.journal.compact("stock", seen[0][0].position)
-    else:
-        site.admin.erase_stream("stock", **BY)
+    site.run()
+    app.journal.compact("stock", seen[0][0].position)
+
+    assert (status(job), seen[1]) == (COMPLETED, seen[0])
+
+
+def test_removed_event_parks_the_job_until_that_is_accepted(site: Site, app: App) -> None:
+    job, seen = start(app, [(change, 1)])
+    site.admin.erase_stream("stock", **BY)
     assert "diverged" in [each.kind for each in app.check()]
     site.run()
     job.retry()
