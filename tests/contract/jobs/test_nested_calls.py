@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -127,3 +128,39 @@ def test_caught_refusal_parks_the_job_and_a_retry_goes_on(site: Site, app: App, 
     job.retry()
     site.run()
     assert (job.result(), site.done) == ("paid", ["charge"])
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_crash_does_not_get_a_job_past_a_caught_refusal(site: Site, app: App, tmp_path: Path, kind: str) -> None:
+    def declare(app: App) -> Any:
+        mail = site.effect("mail")
+
+        def charge() -> None:
+            site.done.append("charge")
+            with contextlib.suppress(Exception):
+                mail()
+
+        pay = getattr(app, kind)(charge)
+
+        @app.handler
+        def fulfil() -> None:
+            try:
+                pay()
+            finally:
+                if not (tmp_path / "copy").exists():
+                    app.journal.backup(tmp_path / "copy")  # This is what a crash would leave.
+
+        return fulfil.submit(id="a")
+
+    declare(app)
+    site.run()
+    site.location = tmp_path / "copy"
+    job = declare(site.deploy())
+    site.app.journal.confirm_restored()
+    site.run()
+    assert status(job) == ("parked", "error")
+    assert ADVICE in job.info().error
+
+    job.retry()
+    site.run()
+    assert (status(job), site.done) == (("completed", None), ["charge"])

@@ -111,7 +111,8 @@ class StepInJob(CallInJob[StepCall]):
         """Commit the result together with the call. A step that has changed an argument has to run again."""
         if self.open_call.changed_arguments:
             raise Suspended
-        result = yield from self.recorder.record(self.record, write, runs=0, error=None)
+        fields: dict[str, Any] = {"runs": 0, "error": None, "nested_error": self.open_call.nested_error}
+        result = yield from self.recorder.record(self.record, write, **(self.budget.counted() | fields))
         if self.spec.limits and isinstance(result, Receipt):  # Their release may take another commit.
             self.execution.keep_place(self.open_call, self.record)
         return result
