@@ -110,3 +110,32 @@ def test_concurrent_calls_return_in_the_same_order_in_a_replay(site: Site, app: 
 
     first, replayed = orders
     assert replayed == first
+
+
+def test_repeated_wait_for_a_result_loses_each_race_again_in_a_replay(site: Site, app: App) -> None:
+    finished = []
+
+    @app.step
+    async def poll() -> None:
+        pass
+
+    @app.handler
+    async def child() -> None:
+        pass
+
+    @app.handler
+    async def work() -> None:
+        job = await child.submit_async(id="child", delay=30)
+        for _ in range(3):
+            waiting = asyncio.create_task(job.result_async())
+            await poll()
+            await asyncio.sleep(0.05)  # Enough for a replay to get the result, if nothing withholds it.
+            finished.append(waiting.done())
+            waiting.cancel()
+            await asyncio.wait([waiting])
+        await app.sleep_async("pause", 60)
+
+    work.submit(id="1")
+    site.run()
+
+    assert finished == [False] * 6

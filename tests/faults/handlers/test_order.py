@@ -20,7 +20,7 @@ JOBS: Final = 40
 COUNTS: Final = Reducer(lambda: 0, lambda count, _: count + 1, int, prefix="count-")
 
 Call = Callable[[str], Awaitable[object]]
-"""Makes one call, given a name that no other call has."""
+"""Makes one call, given a name that no other call has. The calls of a `repeated` kind in one job share a name."""
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
@@ -56,6 +56,8 @@ def declare_calls(app: App) -> dict[str, Call]:
 
     child = app.handler(name="child")(succeed)
     inbox = child.submit("inbox", id="inbox", delay=60)
+    finished = child.submit("finished", id="finished")
+    app.recover()
 
     async def submit_old_and_new(name: str) -> None:
         BackgroundCall(lambda: child.submit(name, id=name, delay=60)).result()
@@ -78,12 +80,16 @@ def declare_calls(app: App) -> dict[str, Call]:
         "empty_command": lambda name: app.journal_async.execute(store, name, []),
         "contended_command": lambda name: app.journal_async.execute(count, name),
         "refused_command": lambda name: app.journal_async.execute(refuse, name),
+        "repeated_result": lambda name: finished.result_async(),
+        "repeated_submit": lambda name: child.submit_async(name, id=name, delay=60),
     }
     variants: dict[str, dict[str, Any]] = {
         "plain": {},
         "keyed": {"once_per": lambda name: name},
         "slot": {"limit": slots},
         "rate": {"limit": rate},
+        "repeated": {"once_per": lambda name: name},
+        "repeated_slot": {"once_per": lambda name: name, "limit": slots},
     }
     decorators: dict[str, Any] = {"step": app.step, "effect": app.effect}
     for kind, decorator in decorators.items():
@@ -97,6 +103,9 @@ def declare_calls(app: App) -> dict[str, Call]:
 def generate(seed: int, kinds: list[str]) -> list[list[str]]:
     """Return the kinds of calls that each task of a handler makes."""
     generator = random.Random(seed)
+    if seed % 2:  # With few kinds, several tasks make the same call.
+        repeated = [kind for kind in kinds if kind.startswith("repeated")]
+        kinds = [repeated[seed // 2 % len(repeated)], generator.choice(kinds)]
     return [generator.choices(kinds, k=generator.randint(2, 4)) for _ in range(generator.randint(2, 5))]
 
 
@@ -116,10 +125,16 @@ def test_random_handlers_get_the_same_results_in_a_replay_while_threads_write(ap
             for index, kind in enumerate(kinds):
                 name = f"{kind}-{seed}-{number}-{index}"
                 with contextlib.suppress(EffectFailedError, Refused):
-                    await calls[kind](name)
+                    await calls[kind](f"{kind}-{seed}" if kind.startswith("repeated") else name)
                 results.append((name, await new_id()))
 
-        await asyncio.gather(*(task(*each) for each in enumerate(generate(seed, list(calls)))))
+        first, *others = (task(*each) for each in enumerate(generate(seed, list(calls))))
+        if seed % 3:
+            await asyncio.gather(first, *others)
+        else:  # The handler's own task takes part.
+            branches = asyncio.gather(*others)
+            await first
+            await branches
         executions[seed].append(results)
         await app.wait_for_async("replay", timeout=60)
 

@@ -181,6 +181,11 @@ class JobRecorder(Recorder):
 
     def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
         """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
+        known = self._history.record_of(call) or call
+        if note := self.notes.get(call_id(call)):
+            known = msgspec.structs.replace(known, **note.fields)
+        if known.has_turns and known.seen_outcome == seen_outcome:  # A later use must not move the first one.
+            outcome = known.outcome
         fields |= {"seen_outcome": seen_outcome, "error": error, "outcome": outcome}
         self.note(call, fields)
 
