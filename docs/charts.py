@@ -10,11 +10,14 @@ from typing import NamedTuple
 RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results"
 CHART = pathlib.Path(__file__).parent / "peers.svg"
 
+COMMAND = "Command, not cached"
+"""The row that the results of version 0.5 lack. It is not counted, so that the wins of versions can be compared."""
 EVENT_WORKLOADS = {
     "Append, one writer": "Append",
     "Append, 32 threads": "Append from 32 threads",
     "Append 100 at once": "Append 100 at once",
     "Load, decide, append": "Load, decide, append",
+    COMMAND: "Command on a stream that is not cached",
     "Read a stream of 50": "Read a stream of 50",
     "Rebuild a growing state": "The same without `pure=True`",
     "The same with pure=True": "Rebuild a state that grows to 400 items",
@@ -27,13 +30,12 @@ WORKERS = {"1 worker": 1, "4 workers": 4}
 WIDTH = 800
 MARGIN = 20
 HEADER_HEIGHT = 66
-PAIR_HEIGHT = 34
+ROW_GAP = 8
 COLUMNS_LEFT = 205
 COLUMN_WIDTH = 195
-LEGEND_LEFT = 470
-LEGEND_ENTRY_WIDTH = 130
 BAR_WIDTH_MAX = 120
 BAR_HEIGHT = 12
+BAR_STYLES = ("own", "peer", "tuned")
 LINE_HEIGHT = 16
 CAPTION_CHARS_MAX = 118
 
@@ -47,21 +49,23 @@ text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 .card { fill: #fff; stroke: #d1d9e0 }
 .own { fill: #0969da }
 .peer { fill: #afb8c1 }
+.tuned { fill: #59636e }
 @media (prefers-color-scheme: dark) {
   text { fill: #f0f6fc }
   .note { fill: #9198a1 }
   .card { fill: #0d1117; stroke: #3d444d }
   .own { fill: #4493f8 }
   .peer { fill: #656c76 }
+  .tuned { fill: #b7bdc8 }
 }
 """
 
 
 class Rates(NamedTuple):
-    """The events or jobs per second of both systems in one workload."""
+    """The events or jobs per second in one workload. The peer has a rate for each setting, its default first."""
 
     own: float
-    peer: float
+    peers: list[float]
 
 
 class Column(NamedTuple):
@@ -75,24 +79,27 @@ def render(results: pathlib.Path) -> str:
     """Return the chart for a directory of results."""
     events = (results / "events.md").read_text(encoding="utf-8")
     jobs = (results / "jobs.md").read_text(encoding="utf-8")
+    stores = list(event_columns(events))
     panels = [
-        ("Events per second", find(r"(eventsourcing \S+) uses", events), list(event_columns(events))),
-        ("Jobs per second", find(r"\| (dbos \S+)", jobs).upper(), [*job_columns(jobs), limit_column(jobs)]),
+        ("Events per second", [find(r"(eventsourcing \S+) uses", events), "The same with functions"], stores),
+        ("Jobs per second", [find(r"\| (dbos \S+)", jobs).upper()], [*job_columns(jobs), limit_column(jobs)]),
     ]
 
     elements: list[str] = []
     y = 0
-    for title, peer, columns in panels:
-        elements += header(title, peer, y)
+    for title, peers, columns in panels:
+        elements += header(title, peers, y)
         y += HEADER_HEIGHT
         elements += grid(columns, y)
-        y += PAIR_HEIGHT * len(columns[0].rows)
+        y += row_height(columns) * len(columns[0].rows)
 
     machine = events.partition(";")[0]
     caption = (
-        "Longer is better, and each pair of bars has its own scale. Times are round trips to the server. "
+        "Longer is better, and each group of bars has its own scale. Times are round trips to the server. "
         "Events have about 60 bytes, and a rebuild uses no snapshot. "
-        "On PostgreSQL, eventsourcing is shown with the faster of two settings. "
+        "A slower disk favours SQLite, which flushes once for each commit; LMDB flushes twice. "
+        "With POSTGRES_ENABLE_DB_FUNCTIONS, eventsourcing takes no table lock, and a reader can skip events. "
+        f"{wins(stores)} "
         "A job runs a step, two effects and a short sleep, or two 50 ms calls under a full concurrency limit. "
         f"Only effect-journal records a call before it runs. Medians, with {machine}, which also run PostgreSQL."
     )
@@ -105,14 +112,31 @@ def render(results: pathlib.Path) -> str:
 def event_columns(output: str) -> Iterator[Column]:
     """Yield the rates of small events for each store. They are in the first table of its section."""
     for section in output.split("\n## ")[1:]:
+        if not section.startswith(("Local files", "PostgreSQL")):
+            continue
         systems = cells("Workload", section)
         rows = {}
         for label, workload in EVENT_WORKLOADS.items():
+            if label == COMMAND and workload not in output:
+                continue
             row = dict(zip(systems, cells(workload, section), strict=True))
             peers = [number(row[system]) for system in systems if system.startswith("eventsourcing")]
-            rows[label] = Rates(number(row["journal"]), max(peers))
+            rows[label] = Rates(number(row["journal"]), peers)
         is_local = section.startswith("Local files")
         yield Column("Local (LMDB, SQLite)" if is_local else f"PostgreSQL, {round_trip(section)}", rows)
+
+
+def wins(columns: list[Column]) -> str:
+    """Return a sentence that counts the rows in which the journal is faster than each setting."""
+    rows = [rates for column in columns for label, rates in column.rows.items() if label != COMMAND]
+    default = sum(rates.own > rates.peers[0] for rates in rows)
+    functions = sum(rates.own > rates.peers[-1] for rates in rows)
+    both = sum(rates.own > max(rates.peers) for rates in rows)
+    scope = "of events other than the command" if COMMAND in columns[0].rows else "of events"
+    return (
+        f"Of the {len(rows)} comparisons {scope}, effect-journal wins {default} against the default, "
+        f"{functions} against the functions and {both} against both."
+    )
 
 
 def job_columns(output: str) -> Iterator[Column]:
@@ -122,7 +146,7 @@ def job_columns(output: str) -> Iterator[Column]:
         rows = {}
         for label, workers in WORKERS.items():
             _, own_rate, peer_rate, *_ = cells(f"{peer} | realistic | {workers}", section)
-            rows[label] = Rates(number(own_rate), number(peer_rate))
+            rows[label] = Rates(number(own_rate), [number(peer_rate)])
         yield Column(f"PostgreSQL, {round_trip(section)}", rows)
 
 
@@ -133,7 +157,7 @@ def limit_column(output: str) -> Column:
         section = find(rf"(?s)Workers: {workers},(.*)", output)
         own_rate = find(r"Jobs per second, journal .*\*\*(.+)\*\*", section)
         peer_rate = find(r"Jobs per second, dbos .*\*\*(.+)\*\*", section)
-        rows[label] = Rates(number(own_rate), number(peer_rate))
+        rows[label] = Rates(number(own_rate), [number(peer_rate)])
     conditions = find(r"Workers: (.*)", output)
     return Column(f"Full limit, {round_trip(conditions)}", rows)
 
@@ -162,32 +186,38 @@ def number(cell: str) -> float:
     return float(cell.replace(",", ""))
 
 
-def header(title: str, peer: str, y: int) -> Iterator[str]:
+def header(title: str, peers: list[str], y: int) -> Iterator[str]:
     """Yield the title and the legend of a panel."""
     yield text(MARGIN, y + 30, title, "title")
-    x = LEGEND_LEFT
-    for label, style in (("effect-journal", "own"), (peer, "peer")):
+    x = COLUMNS_LEFT
+    for label, style in zip(("effect-journal", *peers), BAR_STYLES, strict=False):
         yield bar(x, y + 19, BAR_HEIGHT, style)
         yield text(x + 18, y + 30, label)
-        x += LEGEND_ENTRY_WIDTH
+        x += COLUMN_WIDTH
+
+
+def row_height(columns: list[Column]) -> int:
+    """Return the height that a panel's largest group of bars needs."""
+    bars = 1 + max(len(rates.peers) for column in columns for rates in column.rows.values())
+    return bars * (BAR_HEIGHT + 1) + ROW_GAP
 
 
 def grid(columns: list[Column], y: int) -> Iterator[str]:
     """Yield the labels, the headings and the bars of a panel."""
     for row, label in enumerate(columns[0].rows):
-        yield text(MARGIN, y + row * PAIR_HEIGHT + 17, label)
+        yield text(MARGIN, y + row * row_height(columns) + 17, label)
     x = COLUMNS_LEFT
     for column in columns:
         yield text(x, y - 9, column.heading, "heading")
         for row, rates in enumerate(column.rows.values()):
-            yield from pair(rates, x, y + row * PAIR_HEIGHT)
+            yield from group(rates, x, y + row * row_height(columns))
         x += COLUMN_WIDTH
 
 
-def pair(rates: Rates, x: int, y: int) -> Iterator[str]:
-    """Yield two bars with their rates. The longer one has the full width."""
-    for rate, style in ((rates.own, "own"), (rates.peer, "peer")):
-        width = round(BAR_WIDTH_MAX * rate / max(rates))
+def group(rates: Rates, x: int, y: int) -> Iterator[str]:
+    """Yield a bar for each rate. The longest has the full width."""
+    for rate, style in zip((rates.own, *rates.peers), BAR_STYLES, strict=False):
+        width = round(BAR_WIDTH_MAX * rate / max(rates.own, *rates.peers))
         yield bar(x, y, width, style)
         yield text(x + width + 5, y + 10, f"{rate:,.0f}", "rate")
         y += BAR_HEIGHT + 1
