@@ -52,7 +52,7 @@ def main() -> None:
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
     parser.add_argument(
-        "--rounds", type=int, help="how often to repeat each comparison (default: 3, or 1 with --quick)"
+        "--rounds", type=int, help="how often to repeat each comparison (default: 5, or 1 with --quick)"
     )
     parser.add_argument("--only", default="", metavar="REGEX", help="run only the matching parts of a suite")
     parser.add_argument(
@@ -65,7 +65,11 @@ def main() -> None:
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")
-    parser.add_argument("--baseline", type=Path, help="a checkout of version 0.4 or later to compare `jobs` with")
+    parser.add_argument(
+        "--baseline",
+        type=Path,
+        help="a checkout to compare with: 0.5 or later for `events`, and 0.4 or later for `jobs`",
+    )
     parser.add_argument(
         "--input",
         type=_json_lines,
@@ -83,7 +87,7 @@ def main() -> None:
         parser.error(f"{args.baseline} has no `journal` package; set --baseline to the root of a checkout")
     if args.rounds is not None and args.rounds < 1:
         parser.error("--rounds must be at least 1")
-    rounds = args.rounds or (1 if args.quick else 3)
+    rounds = args.rounds or (1 if args.quick else 5)
     round_trips_ms = args.round_trip or [0, 2]
     if min(round_trips_ms) < 0:
         parser.error("--round-trip must not be negative")

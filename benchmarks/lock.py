@@ -10,8 +10,7 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.events.suite import SMALL_EVENTS
-from benchmarks.events.workloads import take
+from benchmarks.events.workloads import SMALL_EVENTS, take
 from benchmarks.jobs.fleet import Load, fleet, new_location
 from tests.support.postgres import Cluster, connect, programs
 

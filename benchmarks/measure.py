@@ -125,6 +125,13 @@ def compare(rates: Sequence[float], baseline: Sequence[float], target: float | N
     return [f"{median(rates):,.0f}", f"{median(baseline):,.0f}", spread(ratio, ".2f"), verdict]
 
 
+def growth(before: Sequence[float], after: Sequence[float], target: float) -> list[str]:
+    """Return four cells: both median times, their ratio, and whether it stays within the target."""
+    ratio = ratios(after, before)
+    medians = [f"{median(series):.2f}" for series in (before, after)]
+    return [*medians, spread(ratio, ".2f"), at_most(median(ratio), target)]
+
+
 def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Print a paragraph and a Markdown table."""
     print(f"\n{caption}\n")

@@ -16,18 +16,19 @@ from eventsourcing.application import AggregateNotFoundError, Application
 from eventsourcing.persistence import Tracking
 from eventsourcing.projection import ApplicationSubscription
 
-from benchmarks.events.stores import SNAPSHOT_EVERY, Store
-
-PAGE_EVENTS = 1_000
-"""The size of a page of the log. The default of 10 would make reading it slow."""
+from benchmarks.events.stores import PAGE_EVENTS, SNAPSHOT_EVERY, Store
+from benchmarks.events.totals import Totals
 
 
 class EventSourcing(Store):
     """An application on SQLite or PostgreSQL. Like the journal, it caches states and saves snapshots."""
 
+    _handle_page: Callable[[list[tuple[int, Any]]], None]
+
     def __init__(self, location: str, *, functions: bool) -> None:
         tuning = {"AGGREGATE_CACHE_MAXSIZE": "1000", "POSTGRES_ENABLE_DB_FUNCTIONS": str(functions)}
         self._app = _Counters(_settings(location) | tuning)
+        self._location = location
         self._checkpoint = 0
 
     def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
@@ -90,6 +91,55 @@ class EventSourcing(Store):
         with ApplicationSubscription(self._app) as subscription:
             for event, _ in subscription:
                 yield event.data
+
+    def read_page(self, after: int) -> list[tuple[int, Any]]:
+        page = self._app.notification_log.select(after + 1, PAGE_EVENTS)
+        return [(each.id, self._app.mapper.to_domain_event(each).data) for each in page]
+
+    def create_streams(self, streams: Sequence[str], events: Sequence[Any]) -> None:
+        counters = [_Counter(stream, events[0]) for stream in streams]
+        for counter in counters:
+            for event in events[1:]:
+                counter.add(event)
+        self._app.save(*counters)  # Only loading an aggregate caches it.
+
+    def use_reaction(self, send: Callable[[Any], object]) -> None:
+        def react(page: list[tuple[int, Any]]) -> None:
+            for position, event in page:
+                send(event)
+                self._tracking.insert_tracking(Tracking(self._app.name, position))
+
+        self._handle_page = react
+
+    def use_read_model(self, report: Callable[[Any], object]) -> Totals:
+        totals = Totals(self._location)
+
+        def apply(page: list[tuple[int, Any]]) -> None:
+            with self._tracking.datastore.transaction(commit=True) as cursor:
+                tracking = Tracking(self._app.name, page[-1][0])
+                self._tracking._insert_tracking(cursor, tracking)  # noqa: SLF001 - meant for the views that extend it
+                for _, event in page:
+                    totals.apply(cursor, event)
+            for _, event in page:
+                report(event)
+
+        with self._tracking.datastore.transaction(commit=True) as cursor:
+            for statement in totals.reset:
+                cursor.execute(statement)
+        self._handle_page = apply
+        return totals
+
+    def drain(self) -> None:
+        position = self._tracking.max_tracking_id(self._app.name) or 0
+        while page := self.read_page(position):
+            self._handle_page(page)
+            position = page[-1][0]
+
+    def serve(self) -> None:
+        start = self._tracking.max_tracking_id(self._app.name)
+        with ApplicationSubscription(self._app, gt=start) as subscription:
+            for event, tracking in subscription:
+                self._handle_page([(tracking.notification_id, event.data)])
 
     def close(self) -> None:
         self._app.close()

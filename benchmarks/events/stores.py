@@ -4,11 +4,13 @@
 
 import sqlite3
 import threading
+import uuid
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
-from functools import partial, reduce
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from functools import cached_property, partial, reduce
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +18,12 @@ import lmdb
 from msgspec.json import decode, encode
 
 import journal
+from benchmarks.events.totals import Totals
 
 SNAPSHOT_EVERY = 100
 """The journal's default."""
+PAGE_EVENTS = 1_000
+"""The size of a page of the log. In `eventsourcing`, the default of 10 would make reading it slow."""
 
 
 def add_item(items: list[Any], event: Any) -> list[Any]:
@@ -81,6 +86,39 @@ class Store(ABC):
         """Yield all events, and wait for more."""
         raise NotImplementedError
 
+    def read_page(self, after: int) -> list[tuple[int, Any]]:
+        """Return the next events of the log, as pairs of a position and an event."""
+        raise NotImplementedError
+
+    def create_streams(self, streams: Sequence[str], events: Sequence[Any]) -> None:
+        """Store the same events in several new streams for `execute`, in one commit."""
+        raise NotImplementedError
+
+    def execute(self, stream: str, event: Any) -> int:
+        """Run a command that loads a stream and appends to it, and return the number of earlier events."""
+        return self.load_and_append(stream, event)
+
+    def use_reaction(self, send: Callable[[Any], object]) -> None:
+        """Make `drain` and `serve` call `send` with each new event, and record that they have done so."""
+        raise NotImplementedError
+
+    def use_read_model(self, report: Callable[[Any], object]) -> Totals:
+        """Make `drain` and `serve` apply each new event to a table, and call `report` with it after the commit."""
+        raise NotImplementedError
+
+    def drain(self) -> None:
+        """Run the reaction or the read model until it has handled all events."""
+        raise NotImplementedError
+
+    def serve(self) -> None:
+        """Run the reaction or the read model forever."""
+        raise NotImplementedError
+
+
+def _count_event(tx: journal.Transaction, stream: str, event: Any) -> None:
+    if tx.load(stream) >= 0:
+        tx.append(stream, event)
+
 
 def intents(send: Callable[[Any], object], committed: journal.Committed) -> list[journal.Intent]:
     """Return one effect, which sends the event."""
@@ -95,6 +133,7 @@ class JournalStore(Store):
         self._location = location
         self._checkpoint = 0
         self._journal = journal.open(location)
+        self._resources = ExitStack()
 
     def use_reducer(self, reducer: journal.Reducer | None) -> None:
         self._journal.close()
@@ -155,7 +194,63 @@ class JournalStore(Store):
     def follow(self) -> Iterator[Any]:
         return (committed.operation for committed in self._journal.follow(after=0))
 
+    def read_page(self, after: int) -> list[tuple[int, Any]]:
+        return [(each.position, each.operation) for each in self._journal.read(after=after, limit=PAGE_EVENTS)]
+
+    def create_streams(self, streams: Sequence[str], events: Sequence[Any]) -> None:
+        self._journal.append_across(
+            (stream, str(number), event) for number, event in enumerate(events) for stream in streams
+        )
+
+    def execute(self, stream: str, event: Any) -> int:
+        (committed,) = self._journal.execute(_count_event, stream, event, key=uuid.uuid4())
+        return committed.sequence - 1
+
+    @cached_property
+    def _app(self) -> journal.App:
+        self._journal.close()  # A process can open a directory only once.
+        app = self._resources.enter_context(closing(journal.App(self._location, operation=dict)))
+        self._journal = app.journal
+        return app
+
+    def use_reaction(self, send: Callable[[Any], object]) -> None:
+        @self._app.effect
+        def mail(event: Any) -> None:
+            send(event)
+
+        @self._app.handler(name="react", on=dict, start="beginning")
+        def react(committed: journal.Committed) -> None:
+            mail(committed.operation)
+
+    def use_read_model(self, report: Callable[[Any], object]) -> Totals:
+        totals = Totals(self._location)
+        connection = self._resources.enter_context(closing(totals.connect()))
+        applied: deque[Any] = deque()
+
+        @contextmanager
+        def borrow() -> Iterator[Any]:
+            """Lend an open connection, as a pool does."""
+            yield connection
+            connection.commit()
+            while applied:
+                report(applied.popleft())
+
+        @self._app.read_model(borrow, reset=totals.reset)
+        def count(db: Any, committed: journal.Committed) -> None:
+            totals.apply(db, committed.operation)
+            applied.append(committed.operation)
+
+        return totals
+
+    def drain(self) -> None:
+        self._app.recover()
+
+    def serve(self) -> None:
+        with self._app.worker():
+            threading.Event().wait()
+
     def close(self) -> None:
+        self._resources.close()
         self._journal.close()
 
 

@@ -1,17 +1,13 @@
 """The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
 
-import itertools
 import logging
-import multiprocessing
-import random
 import secrets
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field
 from functools import partial
-from multiprocessing.connection import Connection
 from statistics import mean, median
 from typing import Any
 
@@ -19,13 +15,12 @@ import msgspec
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.events import commands, history, types, workloads
+from benchmarks.events import baseline, commands, decoding, delays, gaps, history, million, targets, workloads
 from benchmarks.events.stores import Store
 from benchmarks.events.systems import open_store
-from benchmarks.events.workloads import Round, check, take
+from benchmarks.events.workloads import SMALL_EVENTS, Round, check
 from tests.support.postgres import programs, sql, with_schema
 
-SMALL_EVENTS = [{"type": "deposited", "cents": number, "reference": f"payment-{number}"} for number in range(1_000)]
 FOLLOWED_PER_SECOND = 5
 
 WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
@@ -34,14 +29,17 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("batch", f"Append {workloads.BATCH_EVENTS} at once", partial(workloads.append, batch=workloads.BATCH_EVENTS)),
     ("across", "Append to two streams at once", workloads.append_across),
     ("decide", "Load, decide, append", workloads.decide),
+    ("command", "Command on a stream that is not cached", workloads.command),
     ("stream", f"Read a stream of {workloads.STREAM_EVENTS}", workloads.read_stream),
     ("log", f"Read a log of {workloads.LOG_EVENTS:,}", workloads.read_log),
-    ("rebuild", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
-    ("rebuild", "The same without `pure=True`", partial(workloads.rebuild, pure=False)),
+    ("rebuild-pure", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
+    ("rebuild-copied", "The same without `pure=True`", partial(workloads.rebuild, pure=False)),
     ("recover", "`recover`, new operations", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled operations", partial(workloads.recover, settled=True)),
     ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
     ("project", "`project`", partial(workloads.catch_up, effects=False)),
+    ("reactions", "Reactions, one effect per event", workloads.reactions),
+    ("sql", "SQL read model, one statement per event", workloads.read_model),
 ]
 """The name for `--only`, the label and the function of each row."""
 WEBHOOK_PARTS = {"append", "threads", "batch", "stream"}
@@ -49,8 +47,8 @@ MISSING_PARTS = {
     "journal": set(),
     "eventsourcing": {"recover"},
     "eventsourcing with functions": {"recover"},
-    "SQLite": {"across", "consume", "project"},
-    "bare LMDB": {"across", "consume", "project", "recover"},
+    "SQLite": {"across", "command", "consume", "project", "reactions", "sql"},
+    "bare LMDB": {"across", "command", "consume", "project", "reactions", "sql", "recover"},
 }
 
 
@@ -62,25 +60,39 @@ class Comparison:
     title: str
     systems: Sequence[str]
     url: str = ""
+    rates: dict[str, targets.Rates] = field(default_factory=dict)
+    """The results of `run` for small events, by part."""
 
     def run(self, *, is_nearest: bool) -> None:
         """Print the tables, with the rows that match `--only`. Some are measured only at the shortest distance."""
         print(f"\n## {self.title}\n\n{measure.flush_time(self.options.disk)}")
         if self.url:
             print(servers.round_trip_time(self.url))
+        else:
+            print("A slower flush favours SQLite, which flushes once for each commit. LMDB flushes twice.")
         self._rates("small events", SMALL_EVENTS)
         if is_nearest:
             self._rates("webhooks", self.options.webhooks)
         if self.options.selects("follow"):
             self._follow()
-        if is_nearest and self.options.selects("history"):
-            self._history()
-        if is_nearest and self.options.selects("types"):
-            self._types()
-        if is_nearest and self.options.selects("execute"):
-            self._execute()
-        if is_nearest and self.options.selects("open"):
-            self._open()
+        if self.options.selects("latency"):
+            self._latency()
+        if is_nearest:
+            self._run_nearest()
+
+    def _run_nearest(self) -> None:
+        parts = {"history": self._history, "types": self._types, "execute": self._execute, "open": self._open}
+        if self.url:
+            parts["gaps"] = self._gaps
+        for name, part in parts.items():
+            if self.options.selects(name):
+                part()
+        if self.options.baseline and self.options.selects("baseline"):
+            self._progress("Baseline")
+            baseline.print_table(self.options, self.options.baseline, self._new_location)
+        if "million" in self.options.only and self.options.selects("million"):
+            self._progress("Million")
+            million.print_table(self.options, self._new_location)
 
     def _rates(self, kind: str, samples: Sequence[Any]) -> None:
         rows = []
@@ -94,24 +106,59 @@ class Comparison:
                 for system in systems:
                     store = stack.enter_context(closing(open_store(system, self._new_location(stack))))
                     cases[system] = workload(store, samples)
-                rows.append(self._row(label, cases, ",.0f"))
+                rates = self._measure(cases)
+            row = self._row(label, rates, ",.0f")
+            if samples is SMALL_EVENTS:
+                self.rates[part] = rates
+                row.append(targets.verdict(self.title, part, rates))
+            rows.append(row)
         if rows:
             size = mean(len(msgspec.json.encode(sample)) for sample in samples)
-            self._print(f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.", rows)
+            self._print(
+                f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.",
+                rows,
+                has_targets=samples is SMALL_EVENTS,
+            )
 
     def _follow(self) -> None:
-        self._progress("Follow")
+        row = self._delays(f"About {FOLLOWED_PER_SECOND} events a second", "follower")
+        self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
+
+    def _latency(self) -> None:
+        rows = [
+            self._delays("To the effect of its reaction", "reaction"),
+            self._delays("To the commit of its read model", "read model"),
+        ]
+        self._print(
+            "Milliseconds from the start of a command, with a worker in another process. Lower is better.", rows
+        )
+
+    def _delays(self, label: str, role: delays.Role) -> list[str]:
+        self._progress(f"Delay of a {role}")
         systems = self.systems if self.url else ["journal"]  # `eventsourcing` has no subscriptions on SQLite.
         pause_seconds = 1 / FOLLOWED_PER_SECOND / len(systems)
         with ExitStack() as stack:
             cases = {
-                system: stack.enter_context(_followed(system, self._new_location(stack), pause_seconds))
+                system: stack.enter_context(delays.watched(system, self._new_location(stack), role, pause_seconds))
                 for system in systems
             }
-            row = self._row(
-                f"About {FOLLOWED_PER_SECOND} events a second", cases, ".1f", repeats=1 if self.options.quick else 10
-            )
-        self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
+            return self._row(label, self._measure(cases, repeats=1 if self.options.quick else 5), ".1f")
+
+    def _gaps(self) -> None:
+        self._progress("Gaps")
+        count = 80 if self.options.quick else 1_000
+        rows = []
+        for system in self.systems:
+            with ExitStack() as stack:
+                seen = gaps.count_seen(system, self._new_location(stack), count, self.options.rounds)
+            skipped = count * len(seen) - sum(seen)
+            verdict = measure.at_most(skipped, 0) if system == "journal" else ""
+            rows.append([system, ", ".join(map(str, seen)), str(skipped), verdict])
+        measure.print_table(
+            f"Events seen by a reader that pages by position, while {gaps.WRITERS} writers append {count:,}.",
+            ["System", "Seen in each round", "Skipped in all", "Target"],
+            rows,
+        )
 
     def _history(self) -> None:
         self._progress("History")
@@ -127,7 +174,7 @@ class Comparison:
                     prepare(opened, count)
                     cases[count] = partial(history.request_ms, opened)
                 times = measure.in_rounds(cases, self.options.rounds)
-            rows.append([label, *_growth(times[few], times[many], 1.4)])
+            rows.append([label, *measure.growth(times[few], times[many], 1.4)])
         measure.print_table(
             "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
             ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],
@@ -138,14 +185,14 @@ class Comparison:
         self._progress("Types")
         few, many = 2, 60
         rows = []
-        for label, declare in types.KINDS.items():
+        for label, declare in decoding.KINDS.items():
             with ExitStack() as stack:
                 cases = {
-                    count: stack.enter_context(types.reading(self._new_location(stack), declare, count))
+                    count: stack.enter_context(decoding.reading(self._new_location(stack), declare, count))
                     for count in (few, many)
                 }
                 times = measure.in_rounds(cases, self.options.rounds)
-            rows.append([label, *_growth(times[few], times[many], 1.5)])
+            rows.append([label, *measure.growth(times[few], times[many], 1.5)])
         measure.print_table(
             "Microseconds of CPU time to read an event, by the number of declared types. Lower is better.",
             ["Types", f"With {few}", f"With {many}", *measure.RATIO_COLUMNS],
@@ -161,7 +208,7 @@ class Comparison:
         measure.print_table(
             "Microseconds of this process's CPU time for a request. Lower is better.",
             ["Request", "`load`, `find`, `append`", "`execute`", *measure.RATIO_COLUMNS],
-            [["Check a balance and store an event", *_growth(times["loop"], times["execute"], 1.4)]],
+            [["Check a balance and store an event", *measure.growth(times["loop"], times["execute"], 1.4)]],
         )
 
     def _open(self) -> None:
@@ -173,7 +220,7 @@ class Comparison:
                 for system, location in locations.items():
                     _fill(system, location, count)
                 cases = {system: partial(_open_ms, system, location) for system, location in locations.items()}
-                rows.append(self._row(f"{count:,} events", cases, ".2f", repeats=3))
+                rows.append(self._row(f"{count:,} events", self._measure(cases, repeats=3), ".2f"))
         self._print(
             f"Milliseconds to open a store and read a stream of {workloads.STREAM_EVENTS}. Lower is better.", rows
         )
@@ -186,10 +233,12 @@ class Comparison:
         stack.callback(sql, self.url, f"DROP SCHEMA {schema} CASCADE")
         return with_schema(self.url, schema)
 
-    def _row(self, label: str, cases: Mapping[str, Round], spec: str, *, repeats: int = 1) -> list[str]:
+    def _measure(self, cases: Mapping[str, Round], *, repeats: int = 1) -> dict[str, list[float]]:
         if not self.options.quick:
             measure.in_rounds(cases, 1)  # Warm up.
-        results = measure.in_rounds(cases, self.options.rounds * repeats)
+        return measure.in_rounds(cases, self.options.rounds * repeats)
+
+    def _row(self, label: str, results: Mapping[str, list[float]], spec: str) -> list[str]:
         ours = results["journal"]
         row = [label, str(len(ours)), format(median(ours), spec)]
         for system in self.systems[1:]:
@@ -199,55 +248,16 @@ class Comparison:
                 row += ["", ""]
         return row
 
-    def _print(self, caption: str, rows: Sequence[Sequence[str]]) -> None:
+    def _print(self, caption: str, rows: Sequence[Sequence[str]], *, has_targets: bool = False) -> None:
         header = ["Workload", "Rounds", "journal"]
         for system in self.systems[1:]:
             header += [system, "Ratio"]
+        if has_targets:
+            header.append("Target")
         measure.print_table(caption, header, rows)
 
     def _progress(self, step: str) -> None:
         measure.progress(f"{self.title}: {step}")
-
-
-def _growth(before: Sequence[float], after: Sequence[float], target: float) -> list[str]:
-    """Return four cells: both median times, their ratio, and whether it stays within the target."""
-    ratio = measure.ratios(after, before)
-    medians = [f"{median(series):.2f}" for series in (before, after)]
-    return [*medians, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), target)]
-
-
-@contextmanager
-def _followed(system: str, location: str, pause_seconds: float) -> Iterator[Round]:
-    """Provide a function that appends an event and returns the milliseconds until another process has it."""
-    context, sequences = multiprocessing.get_context("spawn"), itertools.count()
-    receiver, sender = context.Pipe(duplex=False)
-
-    def delay_ms() -> float:
-        time.sleep(random.uniform(0, 2 * pause_seconds))  # Do not fall into step with the follower's polling.
-        sequence = next(sequences)
-        events = take(SMALL_EVENTS, 1, sequence)
-        started = time.monotonic()
-        store.append("stream", events, sequence)
-        if not receiver.poll(workloads.TIMEOUT_SECONDS):
-            raise TimeoutError(f"the follower of {system} received no event")
-        arrived, event = receiver.recv()
-        check(store, [event], events)
-        return float(arrived - started) * 1000
-
-    with receiver, sender, closing(open_store(system, location)) as store:
-        follower = context.Process(target=_report_arrivals, args=(system, location, sender))
-        follower.start()
-        try:
-            delay_ms()  # The first event also waits for the process to start.
-            yield delay_ms
-        finally:
-            follower.kill()
-            follower.join()
-
-
-def _report_arrivals(system: str, location: str, sender: Connection) -> None:
-    for event in open_store(system, location).follow():
-        sender.send((time.monotonic(), event))
 
 
 def _fill(system: str, location: str, count: int) -> None:
@@ -274,16 +284,21 @@ def run(options: measure.Options) -> None:
     systems = ["journal"]
     if version := measure.installed_version("eventsourcing"):
         print(f"For local files, the journal uses LMDB and eventsourcing {version} uses SQLite.")
-        systems.append("eventsourcing")
-    Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"]).run(is_nearest=True)
+        print("The target of a rate applies to its median ratio to the faster setting of eventsourcing.")
+        systems.append(targets.DEFAULT)
+    local = Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"])
+    local.run(is_nearest=True)
+    rates = {local.title: local.rates}
     if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the events on PostgreSQL, which need psycopg and a PostgreSQL installation.")
         return
     if version:
-        systems.append("eventsourcing with functions")
+        systems.append(targets.FUNCTIONS)
     with servers.primary(options.disk) as cluster:
         for milliseconds in options.round_trips_ms:
             title = f"PostgreSQL with a delay of {milliseconds:g} ms" if milliseconds else "PostgreSQL"
             with servers.distant(cluster, milliseconds) as url:
                 comparison = Comparison(options, title, systems, url)
                 comparison.run(is_nearest=milliseconds == min(options.round_trips_ms))
+            rates[title] = comparison.rates
+    targets.print_wins(rates)

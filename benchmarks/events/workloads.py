@@ -17,6 +17,7 @@ from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, Store
 
 Round = Callable[[], float]
 
+SMALL_EVENTS = [{"type": "deposited", "cents": number, "reference": f"payment-{number}"} for number in range(1_000)]
 ROUND_SECONDS = 0.1
 """Short, so that the systems of one round meet the same conditions."""
 THREADS = 32
@@ -25,6 +26,10 @@ STREAM_EVENTS = 50
 LOG_EVENTS = 1_000
 REBUILD_EVENTS = 400
 PROJECTED_EVENTS = 2_000
+SQL_EVENTS = 500
+COMMANDS = 40
+WARM_UP_COMMANDS = 10
+EARLIER_EVENTS = 10
 TIMEOUT_SECONDS = 60
 """Long enough for a consumer or a process to start on a busy machine."""
 
@@ -104,6 +109,25 @@ def decide(store: Store, samples: Sequence[Any]) -> Round:
     return lambda: _rate(store, lambda: store.load_and_append("stream", next(events)), lambda: next(counts))
 
 
+def command(store: Store, samples: Sequence[Any]) -> Round:
+    """Run one command on each of some streams, which have a few events and are not cached."""
+    numbers = itertools.count()
+
+    def run() -> float:
+        streams = [f"stream-{next(numbers)}" for _ in range(WARM_UP_COMMANDS + COMMANDS)]
+        store.create_streams(streams, take(samples, EARLIER_EVENTS))
+        store.use_reducer(COUNT)  # This opens the journal again, with empty caches.
+        for stream in streams[COMMANDS:]:
+            store.execute(stream, samples[0])
+        started = time.perf_counter()
+        counts = [store.execute(stream, samples[0]) for stream in streams[:COMMANDS]]
+        seconds = time.perf_counter() - started
+        check(store, counts, [EARLIER_EVENTS] * COMMANDS)
+        return COMMANDS / seconds
+
+    return run
+
+
 def _fill(store: Store, samples: Sequence[Any]) -> list[Any]:
     events = take(samples, LOG_EVENTS)
     for start in range(0, LOG_EVENTS, STREAM_EVENTS):
@@ -168,6 +192,46 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool) -> Round:
         return len(events) / seconds
 
     return run
+
+
+def reactions(store: Store, samples: Sequence[Any]) -> Round:
+    """Run a reaction with one effect for each event of a backlog. Each event has its own stream."""
+    events, numbers = itertools.cycle(samples), itertools.count()
+    sent: list[Any] = []
+    store.use_reaction(sent.append)
+    store.drain()
+
+    def run() -> float:
+        sent.clear()
+        event = next(events)
+        store.append_across([f"stream-{next(numbers)}" for _ in range(BATCH_EVENTS)], event, 0)
+        seconds = _drain_seconds(store)
+        check(store, sent, [event] * BATCH_EVENTS)
+        return BATCH_EVENTS / seconds
+
+    return run
+
+
+def read_model(store: Store, samples: Sequence[Any]) -> Round:
+    """Apply a backlog to a SQL table, with one statement for each event."""
+    events, numbers = take(samples, SQL_EVENTS), itertools.count(1)
+    totals = store.use_read_model(lambda _: None)
+    store.drain()
+
+    def run() -> float:
+        number = next(numbers)
+        store.append(f"stream-{number}", events, 0)
+        seconds = _drain_seconds(store)
+        check(store, totals.count(), number * len(events))
+        return len(events) / seconds
+
+    return run
+
+
+def _drain_seconds(store: Store) -> float:
+    started = time.perf_counter()
+    store.drain()
+    return time.perf_counter() - started
 
 
 def recover(store: Store, samples: Sequence[Any], *, settled: bool) -> Round:

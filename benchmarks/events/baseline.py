@@ -1,0 +1,60 @@
+"""CPU times against an earlier version. Two processes take turns, so that both meet the same speed of the machine."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from statistics import mean
+from typing import Any
+
+from benchmarks import measure
+from benchmarks.events import sampler
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+SAMPLES_PER_ROUND = 12
+
+
+def print_table(options: measure.Options, checkout: Path, new_location: Callable[[ExitStack], str]) -> None:
+    """Compare this checkout with another, in one kind of store."""
+    samples = 2 if options.quick else SAMPLES_PER_ROUND
+    rows = []
+    with _started(checkout.resolve()) as old, _started(CHECKOUT) as new:
+        for label, (_, target) in sampler.WORKLOADS.items():
+            with ExitStack() as stack:
+                cases = {each: stack.enter_context(_sampling(each, label, new_location(stack))) for each in (old, new)}
+                measure.in_rounds(cases, 2)  # Warm up.
+                rounds = [measure.in_rounds(cases, samples) for _ in range(options.rounds)]
+            before = [mean(times[old]) for times in rounds]
+            after = [mean(times[new]) for times in rounds]
+            rows.append([label, *measure.growth(before, after, target)])
+    measure.print_table(
+        f"Microseconds of the calling process's CPU time, with {samples} samples in each round. Lower is better.",
+        ["Call", "Baseline", "Now", *measure.RATIO_COLUMNS],
+        rows,
+    )
+
+
+@contextmanager
+def _started(checkout: Path) -> Iterator[Any]:
+    command = [sys.executable, "-B", "-P", sampler.__file__]
+    environment = os.environ | {"PYTHONPATH": str(checkout), "PYTHONHASHSEED": "0"}
+    process: Any = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True)
+    with process:
+        imported = Path(process.stdout.readline().strip())
+        if imported.parent != checkout / "journal":
+            raise RuntimeError(f"the sampler imported {imported} instead of the library in {checkout}")
+        yield process
+
+
+@contextmanager
+def _sampling(process: Any, label: str, location: str) -> Iterator[Callable[[], float]]:
+    def ask(line: str) -> str:
+        print(line, file=process.stdin, flush=True)
+        return str(process.stdout.readline())
+
+    print(json.dumps([label, location]), file=process.stdin)
+    yield lambda: float(ask("sample")) * 1e6
+    ask("close")

@@ -1,0 +1,152 @@
+"""A process that takes short samples of CPU time for `benchmarks.events.baseline`.
+
+It runs the library of any checkout since version 0.5, so it uses only the API of that version, and no other benchmark.
+Each workload yields the CPU seconds for one call, event or job, over a sample of about 20 ms.
+"""
+
+import itertools
+import json
+import os
+import sys
+import time
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
+from functools import partial
+from typing import Any
+
+import journal
+from journal.testing import ManualClock
+
+Samples = Generator[float, None, None]
+EVENT = {"type": "deposited", "cents": 100, "reference": "payment-100"}
+COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
+CALLS = 20
+JOBS = 5
+
+
+def _cpu_seconds(call: Callable[[Any], object], arguments: Iterable[object], expected: object) -> float:
+    """Return the mean CPU time of a call with each argument."""
+    started = time.process_time()
+    results = [call(argument) for argument in arguments]
+    seconds = time.process_time() - started
+    if any(result != expected for result in results):
+        raise RuntimeError(f"the calls returned {results} instead of {expected}")
+    return seconds / len(results)
+
+
+def _events(count: int) -> list[tuple[str, Any]]:
+    return [(str(number), EVENT) for number in range(count)]
+
+
+def _append(location: str) -> Samples:
+    def append(sequence: int) -> int:
+        return j.append("stream", EVENT, op_id=str(sequence), expected=sequence).sequence - sequence
+
+    with journal.open(location) as j:
+        for start in itertools.count(step=CALLS):
+            yield _cpu_seconds(append, range(start, start + CALLS), 1)
+
+
+def _state(j: journal.Journal, stream: str) -> Any:
+    return j.load(stream).state
+
+
+def _load_cached(location: str) -> Samples:
+    with journal.open(location, state=COUNT) as j:
+        j.append_all("stream", _events(10))
+        while True:
+            yield _cpu_seconds(partial(_state, j), ["stream"] * 100, 10)
+
+
+def _load_uncached(location: str) -> Samples:
+    streams = [f"stream-{number}" for number in range(10 * CALLS)]
+    with journal.open(location) as j:
+        j.append_across((stream, op_id, event) for stream in streams for op_id, event in _events(10))
+    while True:
+        with journal.open(location, state=COUNT) as j:
+            j.load("empty")  # Connect before the time starts.
+            for start in range(0, len(streams), CALLS):
+                yield _cpu_seconds(partial(_state, j), streams[start : start + CALLS], 10)
+
+
+def _read(location: str) -> Samples:
+    with journal.open(location) as j:
+        j.append_all("stream", _events(50))
+        while True:
+            yield _cpu_seconds(lambda stream: len(list(j.read(stream))), ["stream"] * CALLS, 50)
+
+
+def _recover(location: str) -> Samples:
+    sent = []
+
+    def send() -> str:
+        sent.append(1)
+        return "receipt"
+
+    def intents(committed: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda _: None)]
+
+    def recover(cursor: int) -> int:
+        sent.clear()
+        j.recover(cursor, intents=intents)
+        return len(sent)
+
+    with journal.open(location) as j:
+        for number in itertools.count():
+            head = j.head()
+            j.append_all(f"stream-{number}", _events(CALLS))
+            yield _cpu_seconds(recover, [head], CALLS) / CALLS
+
+
+def _job(location: str, *, sleeps: bool) -> Samples:
+    clock = ManualClock()
+    with closing(journal.App(location, concurrency=1, clock=clock)) as app:
+        price = app.step(name="price")(lambda: 1)
+        call = app.effect(name="call")(lambda name: name)
+
+        @app.handler
+        def work(number: int) -> None:
+            price()
+            call("charge")
+            if number == JOBS - 1:
+                clock.advance(1)  # The last job wakes the others, so that the same worker resumes them.
+            elif sleeps:
+                app.sleep("nap", 1)
+            call("ship")
+
+        def run(batch: int) -> int:
+            work.submit_all((f"{batch}/{number}", number) for number in range(JOBS))
+            return app.recover().completed
+
+        for batch in itertools.count():
+            yield _cpu_seconds(run, [batch], JOBS) / JOBS
+
+
+WORKLOADS: dict[str, tuple[Callable[[str], Samples], float]] = {
+    "`append`": (_append, 1.05),
+    "`load`, cached": (_load_cached, 1.05),
+    "`load` of 10 events, not cached": (_load_uncached, 1.05),
+    "`read` of 50 events": (_read, 1.05),
+    "`recover`, for each new effect": (_recover, 1.05),
+    "A job with a step and two effects": (partial(_job, sleeps=False), 1.15),
+    "The same with a short sleep": (partial(_job, sleeps=True), 1.15),
+}
+"""The function of each row, and the highest ratio to the baseline that meets its target."""
+
+
+def main() -> None:
+    """Read a workload and a location, print a sample for each line `sample`, and start over after any other line."""
+    if sys.platform == "linux":  # The cores of a virtual machine can differ in speed.
+        os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])
+    print(journal.__file__, flush=True)
+    for line in sys.stdin:
+        label, location = json.loads(line)
+        workload, _ = WORKLOADS[label]
+        with closing(workload(location)) as samples:
+            while input() == "sample":
+                print(next(samples), flush=True)
+        print("closed", flush=True)
+
+
+if __name__ == "__main__":
+    main()
