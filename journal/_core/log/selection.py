@@ -8,10 +8,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from journal._core.log.pacing import Pace
 from journal._core.log.reading import Scan, check_range, unless_lost
 from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema
-from journal._core.log.streams import check_cursor, check_in_log, check_not_compacted, read_epoch
+from journal._core.log.streams import check_in_log, check_not_compacted, read_epoch
+from journal._core.requests import Context
 from journal._core.validation import check_bool, check_int, check_limit
 from journal._store import PAGE_RECORDS, Reader
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
@@ -26,6 +28,7 @@ class Selection:
 
     def __init__(
         self,
+        ctx: Context,
         schema: Schema,
         stream: str | None,
         *,
@@ -44,21 +47,39 @@ class Selection:
         check_bool(backwards, "backwards")
         if backwards and stream is None:
             raise ValueError("backwards=True needs a stream; pass its name as the first argument")
+        self._pace = Pace(ctx.monotonic)
+        self._may_grow = ctx.store.is_remote and before is None and types is None
+        self._scan = self._new_scan(ctx.store)
 
     def check_start(self, reader: Reader) -> None:
         """Raise if `after` is invalid. A backward read may end before it reaches the compacted events."""
         if self._backwards:
             check_not_lost(reader, self._after, check_in_log(reader, self._after))
         else:
-            check_cursor(reader, self._stream, self._after)
+            self._scan.check_start(self._limit)
+            self._pace.start()
 
     def pages(self, reader: Reader) -> Iterator[list[Committed]]:
         """Iterate lazily over non-empty pages of the events. Raise only on reaching an invalid one."""
         if self._backwards and self._stream is not None:
             return self._pages_backwards(reader, self._stream)
+        return self._pages_forwards(reader)
+
+    def _new_scan(self, reader: Reader) -> Scan:
         size = _SEARCH_RECORDS if self._types else None
-        scan = Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
-        return unless_lost(reader, scan.pages(self._schema, self._limit), self._after)
+        return Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
+
+    def _pages_forwards(self, reader: Reader) -> Iterator[list[Committed]]:
+        # The caller may have kept the iterator for a long time since `check_start` fetched the first page.
+        scan = self._scan if self._pace.is_fresh() else self._new_scan(reader)
+        left = self._limit
+        for page in unless_lost(reader, scan.pages(self._schema, left), self._after):
+            left -= len(page)
+            self._pace.start(len(page))
+            yield page
+            if self._may_grow:
+                self._pace.finish()
+                scan.size = min(self._pace.size, left) if left > PAGE_RECORDS else None
 
     def _pages_backwards(self, reader: Reader, stream: str) -> Iterator[list[Committed]]:
         """Read ever earlier ranges of the stream, and reverse each of them."""

@@ -57,6 +57,36 @@ def test_pages_are_whole_commits(j: Journal, clock: Clock, commits: list[int], p
     assert [len(page) for (page,) in apply.calls] == pages
 
 
+@pytest.mark.parametrize("change", ["slow", "emptied", "fails"])
+def test_events_that_were_read_ahead_are_dropped_after_a_change(
+    j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 3600)
+    for _ in range(4):
+        j.append_all(str(clock.advance()), [(str(number), number) for number in range(130)])
+    view = View()
+    unsaved = []
+
+    def apply(page: list[Committed]) -> None:
+        unsaved.append(view.checkpoint() - j.cursor("view"))
+        view.extend(page)
+        if len(unsaved) != 2:
+            return
+        if change == "slow":
+            monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 0)
+        elif change == "emptied":
+            view.clear()
+        else:
+            del view[-len(page) :]
+            raise Boom
+
+    view.start(j, apply=apply)
+    j.wait_for_cursor("view", j.head())
+
+    assert view == list(j.read())
+    assert unsaved[:3] == [0, 0, 0]
+
+
 @pytest.mark.slow
 @pytest.mark.lmdb
 def test_pages_are_bounded_under_a_frozen_clock(j: Journal) -> None:

@@ -3,11 +3,14 @@
 import asyncio
 import contextlib
 import inspect
+import itertools
 import queue
+import sqlite3
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -92,7 +95,9 @@ def test_round_trips_of_a_request(
         assert counts.pop("trips") == 1
 
         assert len(call("read", "account")) == 50
-        assert counts["trips"] == 2
+        assert counts.pop("trips") == 1
+        assert len(call("read")) == 50
+        assert counts.pop("trips") == 1
 
         counts.clear()
         call("save_cursor", "receipts", cursor, stream=stream)
@@ -158,6 +163,85 @@ def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url
         other.compact("account", through=2, past_cursors=["receipts"])
         with pytest.raises(journal.errors.CompactedCursorError):
             j.save_cursor("receipts", 1)
+
+
+@pytest.fixture(autouse=True)
+def fast_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the sizes of pages from depending on the machine's speed."""
+    monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 3600)
+
+
+@pytest.mark.parametrize("is_async, commit_size", [(False, 1), (True, 100)])
+def test_round_trips_of_a_backlog(
+    postgres_url: str, tmp_path: Path, counts: Counter[str], is_async: bool, commit_size: int
+) -> None:
+    pages: list[list[Committed]] = []
+    trips: list[int] = []
+    done = threading.Event()
+
+    def apply(page: list[Committed]) -> None:
+        pages.append(page)
+        trips.append(counts["trips"])
+        if page[-1].sequence == 5000:
+            done.set()
+
+    view: Any = {"apply": apply, "checkpoint": lambda: pages[-1][-1].position if pages else 0}
+
+    async def follow_and_project() -> None:
+        async with journal.open_async(postgres_url) as j:
+            counts.clear()
+            follower = j.follow(after=events[2999].position)
+            assert [await anext(follower) for _ in range(2000)] == events[3000:]
+            assert counts.pop("trips") <= 10
+            task = asyncio.create_task(j.project("view", **view))
+            assert await asyncio.to_thread(done.wait, 60)
+        await task
+
+    with opened(postgres_url, is_async) as call:
+        if commit_size == 1:  # Each imported event counts as a commit.
+            call("import_events", [{"stream": "s", "op_id": str(n), "at": 10**18, "operation": 1} for n in range(5000)])
+        else:
+            for first in range(0, 5000, commit_size):
+                call("append_all", "s", [(str(first + number), 1) for number in range(commit_size)])
+        for stream in ("s", None):
+            counts.clear()
+            assert len(call("read", stream, limit=1)) == counts.pop("trips") == 1
+            assert counts["received_bytes"] < 500
+            events = call("read", stream)
+            assert (len(events), counts["trips"]) == (5000, 3)
+
+    if is_async:
+        asyncio.run(follow_and_project())
+    else:
+        with journal.open(postgres_url) as j:
+            counts.clear()
+            assert list(itertools.islice(j.follow(after=events[2999].position), 2000)) == events[3000:]
+            assert counts.pop("trips") <= 10
+            BackgroundCall(lambda: j.project("view", **view))
+            assert done.wait(60)
+    assert trips[-1] - trips[0] <= 10
+    assert list(itertools.chain(*pages)) == events
+    assert all(len(page) <= 256 and len(page) % commit_size == 0 for page in pages)
+
+    trips.clear()
+    with contextlib.closing(journal.App(postgres_url)) as app:
+
+        @app.read_model(connect=lambda: sqlite3.connect(tmp_path / "view.db"), reset=["SELECT 1"])
+        def table(db: sqlite3.Connection, event: Committed) -> None:
+            trips.append(counts["trips"])
+
+        asyncio.run(table.rebuild_async()) if is_async else table.rebuild()
+    assert len(trips) == 5000
+    assert trips[-1] - trips[0] <= 15
+
+
+def test_slow_reader_fetches_small_pages_when_it_needs_them(postgres_url: str, counts: Counter[str]) -> None:
+    with mock.patch("journal._core.log.pacing._FRESH_SECONDS", 0), journal.open(postgres_url) as j:
+        events = j.read("s")
+        j.append_all("s", [(str(number), 1) for number in range(600)])
+        counts.clear()
+
+        assert (len(list(events)), counts["trips"]) == (600, 3)
 
 
 def compact_streams(j: journal.Journal, names: list[str]) -> None:
