@@ -49,6 +49,8 @@ class Selection:
             raise ValueError("backwards=True needs a stream; pass its name as the first argument")
         self._pace = Pace(ctx.monotonic)
         self._may_grow = ctx.store.is_remote and before is None and types is None
+        self._store = ctx.store
+        self._checked_head = 0
         self._scan = self._new_scan(ctx.store)
 
     def check_start(self, reader: Reader) -> None:
@@ -57,7 +59,13 @@ class Selection:
             check_not_lost(reader, self._after, check_in_log(reader, self._after))
         else:
             self._scan.check_start(self._limit)
+            self._checked_head = self._store.known_head()
             self._pace.start()
+
+    def checked_pages(self, reader: Reader) -> Iterator[list[Committed]]:
+        """Act like `pages`, but call `check_start` when the iteration starts."""
+        self.check_start(reader)
+        yield from self.pages(reader)
 
     def pages(self, reader: Reader) -> Iterator[list[Committed]]:
         """Iterate lazily over non-empty pages of the events. Raise only on reaching an invalid one."""
@@ -70,8 +78,9 @@ class Selection:
         return Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
 
     def _pages_forwards(self, reader: Reader) -> Iterator[list[Committed]]:
-        # The caller may have kept the iterator for a long time since `check_start` fetched the first page.
-        scan = self._scan if self._pace.is_fresh() else self._new_scan(reader)
+        # The caller may have waited or written since `check_start` fetched the first page.
+        is_current = self._pace.is_fresh() and self._store.known_head() == self._checked_head
+        scan = self._scan if is_current else self._new_scan(reader)
         left = self._limit
         for page in unless_lost(reader, scan.pages(self._schema, left), self._after):
             left -= len(page)

@@ -105,6 +105,32 @@ def test_failure_is_reported_at_its_event(shop: Shop) -> None:
         admin.move_cursor("sales", "end", actor="eve", reason="stuck")
 
 
+@pytest.mark.parametrize("change", ["slow", "fails"])
+def test_transaction_that_ends_before_its_last_page_loses_no_event(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    monkeypatch.setattr("journal._store.PAGE_RECORDS", 2)
+    monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 3600)
+    committed: dict[int, int] = {}
+
+    def apply(db: sqlite3.Connection, event: Committed) -> None:
+        insert(db, event)
+        is_first_attempt = event.operation not in committed
+        committed[event.operation] = shop.app.journal.cursor("sales")
+        if event.operation == 6 and is_first_attempt:
+            if change == "fails":
+                raise ValueError
+            monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 0)
+
+    sales = shop.deploy(apply, retry=Retry(initial=0.001))
+    shop.app.journal.import_events({"stream": "s", "op_id": str(n), "at": 10**18, "operation": n} for n in range(1, 9))
+    with shop.app.worker():
+        sales.wait()
+
+    assert shop.rows() == list(range(1, 9))
+    assert [committed[n] for n in (4, 5, 6, 7)] == ([2, 2, 2, 6] if change == "slow" else [2, 4, 5, 6])
+
+
 def test_operator_can_end_the_delay(shop: Shop) -> None:
     divisors = [1, 0]
     sales = shop.deploy(lambda db, event: 1 / divisors.pop(), retry=Retry(initial=3600, maximum=3600))
