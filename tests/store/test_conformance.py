@@ -29,6 +29,7 @@ from journal._format.records import (
 from journal._store import (
     CURSORS,
     EFFECTS,
+    EMPTY_STREAM,
     OPEN,
     PAGE_BYTES_MAX,
     PRUNED,
@@ -108,6 +109,17 @@ def test_store_assigns_positions_and_sequences(store: Store) -> None:
     assert store.get([STREAMS + b"a"]) == [Row(STREAMS + b"a", 4, None, pack_u64(3))]
     assert store.read_log(3, 10) == [Row(b"", 4, replace(operation("a", "4"), sequence=3))]
     assert json.loads(store.read_operations("b", 0, 1).operations[0]) == ["b", 1, 3, "3", "ann", 5, "3", False, 1]
+
+
+def test_guard_on_a_sequence_sees_the_earlier_writes_of_its_commit(store: Store) -> None:
+    writes = [
+        Write({STREAMS + b"a": EMPTY_STREAM - sequence}, [operation("a", str(number))])
+        for number, sequence in enumerate([1, 0, 0, 1, 3])
+    ]
+
+    results = commit(store, Write(records=[operation("b", "1")]), *writes)
+
+    assert list(map(type, results[1:])) == [Conflict, Receipt, Conflict, Receipt, Conflict]
 
 
 def test_operations_are_read_by_stream_from_any_position(store: Store) -> None:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 import journal
 from journal import Intent, Journal
-from journal._core.log import append
 from journal._core.removal import pruning
 from journal._format.records import CompactionRecord, DeletionRow
 from journal._format.tables import FLOORS
@@ -221,7 +220,10 @@ def test_compaction_can_be_overtaken_by_another(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("action, balance", [(lambda j: j.compact("s", 3), 6), (lambda j: j.reset("s"), 0)])
-def test_load_restarts_if_operations_are_dropped_concurrently(j: Journal, action: Any, balance: int) -> None:
+def test_load_restarts_if_operations_are_dropped_concurrently(
+    j: Journal, action: Any, balance: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
     clear_state_cache(j)
     before_call(j, "read_operations", lambda: (action(j), j.compact("s", 3)))
 
@@ -325,7 +327,7 @@ def test_evicted_state_is_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(append, "EPOCHS_CACHED_MAX", 1)
+    monkeypatch.setattr("journal._core.log.hooks.EPOCHS_CACHED_MAX", 1)
     put(j, 1, stream="t")
     for stream in "st":
         j.reset(stream)

@@ -127,7 +127,7 @@ def deposit(tx: journal.Transaction, accounts: list[str]) -> None:
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
-    "accounts, validate, trips", [(["ann"], None, 2), (["ann"], lambda *_: None, 3), (["ann", "bob"], None, 3)]
+    "accounts, validate, trips", [(["ann"], None, 2), (["ann"], lambda *_: None, 3), (["ann", "bob"], None, 2)]
 )
 def test_execute_makes_as_many_round_trips_as_load_and_append(
     postgres_url: str, counts: Counter[str], is_async: bool, accounts: list[str], validate: Any, trips: int
@@ -142,6 +142,94 @@ def test_execute_makes_as_many_round_trips_as_load_and_append(
         for key in "34":
             call("execute", deposit, accounts, key=key)
             assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("state", [None, COUNTER], ids=["plain", "reducer"])
+def test_append_takes_one_round_trip(postgres_url: str, counts: Counter[str], is_async: bool, state: Any) -> None:
+    with opened(postgres_url, is_async, state=state) as call:
+        counts.clear()
+        for expected in (0, 1, None):
+            call("append", "ann", 1, op_id=str(expected), expected=expected)
+            assert counts.pop("trips") == 1
+
+        call("append_across", [("ann", "both", 1), ("bob", "both", 1)], expected={"ann": 3, "bob": 0, "eve": 0})
+        assert counts.pop("trips") == 1
+
+        assert call("append", "ann", 1, op_id="0", expected=0).repeated
+        assert counts.pop("trips") == 1
+
+        with pytest.raises(journal.SequenceConflictError):
+            call("append", "ann", 1, op_id="late", expected=0)
+        assert counts.pop("trips") == 1
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_command", [False, True])
+def test_request_on_an_uncached_stream_takes_two_round_trips(
+    postgres_url: str, counts: Counter[str], is_async: bool, is_command: bool
+) -> None:
+    lengths = {"new": 0, "short": 2, "with snapshot": 6, "compacted": 2, "reset": 2}
+    reducer = Reducer(initial=int, apply=COUNTER.apply, type=int, snapshot_every=4)
+    with journal.open(postgres_url, state=reducer) as other, opened(postgres_url, is_async, state=reducer) as call:
+        other.append("reset", 1, op_id="old")
+        other.reset("reset")
+        for stream, length in lengths.items():
+            for number in range(length):
+                other.append(stream, 1, op_id=str(number))
+        other.compact("compacted", through=other.head())
+
+        for stream, length in lengths.items():
+            counts.clear()
+            if is_command:
+                call("execute", deposit, [stream], key=stream)
+            else:
+                call("append", stream, 1, op_id="last", expected=call("load", stream).sequence)
+            assert counts["trips"] == 2, stream
+            assert call("load", stream).state == length + 1
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_load_takes_one_round_trip_once_it_has_met_another_writer(
+    postgres_url: str, counts: Counter[str], is_async: bool
+) -> None:
+    with journal.open(postgres_url, state=COUNTER) as other, opened(postgres_url, is_async, state=COUNTER) as call:
+        for sequence, trips in enumerate([1, 2, 1, 1], 1):
+            other.append("account", 1, op_id=str(sequence))
+            counts.clear()
+            assert call("load", "account").state == sequence
+            assert counts["trips"] == trips
+
+
+def test_append_on_an_outdated_state_uses_the_current_one(postgres_url: str) -> None:
+    stock = Reducer(initial=int, apply=lambda left, change: range(100).index(left + change), type=int)
+    with journal.open(postgres_url, state=stock) as j, journal.open(postgres_url, state=stock) as other:
+        for stream in ("refilled", "sold", "reset"):
+            j.append(stream, 1, op_id="1")
+        other.append("refilled", 9, op_id="2")
+        other.append("sold", -1, op_id="2")
+        other.reset("reset")
+        other.append("reset", 7, op_id="1")
+
+        j.append("refilled", -5, op_id="3")
+        with pytest.raises(journal.errors.InvalidOperationError):
+            j.append("sold", -1, op_id="3")
+        j.append("reset", 1, op_id="3", expected=1)
+
+        assert [j.load(stream).state for stream in ("refilled", "sold", "reset")] == [5, 0, 8]
+
+
+def test_concurrent_appends_on_an_outdated_state_keep_their_order(postgres_url: str) -> None:
+    text = Reducer(initial=str, apply=lambda text, letter: text + letter, type=str)
+
+    async def write() -> Any:
+        async with journal.open_async(postgres_url, state=text) as j, journal.open_async(postgres_url) as other:
+            await j.append("word", "a", op_id="a")
+            await other.append("word", "b", op_id="b")
+            await asyncio.gather(*[j.append("word", letter, op_id=letter) for letter in "cde"])
+            return (await j.load("word")).state
+
+    assert asyncio.run(write()) == "abcde"
 
 
 def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url: str) -> None:
