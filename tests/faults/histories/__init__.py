@@ -1,0 +1,1 @@
+"""Processes write and read the same streams under faults. What each call returned is compared with the final log."""
