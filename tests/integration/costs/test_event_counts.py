@@ -30,6 +30,11 @@ class Deposit:
     amount: int
 
 
+@dataclass
+class Note:
+    text: str
+
+
 COUNTER = Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int)
 
 
@@ -396,6 +401,19 @@ def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
 
         assert app.recover().completed == 300
         assert counts["commits"] <= 300
+
+
+def test_relay_does_not_keep_reading_the_jobs_of_a_backlog(postgres_url: str, counts: Counter[str]) -> None:
+    text = "x" * 5_000
+    with contextlib.closing(journal.App(postgres_url, operation=Note)) as app:
+        app.handler(on=Note, name="mail")(lambda _: None)
+        app.journal.append_all("notes", [(str(number), Note(text)) for number in range(100)])
+        app.recover()
+        counts.clear()
+
+        app.recover()
+
+        assert counts["received_bytes"] < 10 * len(text)
 
 
 def test_reactions_share_a_commit_once_they_have_caught_up(
