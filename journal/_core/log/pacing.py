@@ -41,4 +41,9 @@ class Pace:
         """Note that the reader has handled its events, and adjust `size`."""
         seconds = max(self._monotonic() - self._started_at, 1e-9)
         manageable = int(self._count * _FRESH_SECONDS / seconds)
-        self.size = max(_store.PAGE_RECORDS, min(manageable, _GROWTH * self.size, _EVENTS_MAX))
+        self.size = max(_store.PAGE_RECORDS, min(manageable, grown(self.size)))
+
+
+def grown(size: int) -> int:
+    """Return the largest read that may follow one of `size` events."""
+    return min(_GROWTH * size, _EVENTS_MAX)
