@@ -33,12 +33,13 @@ def print_table(options: measure.Options, new_location: Callable[[ExitStack], st
     columns = {}
     for count in [10_000] if options.quick else [10_000, 1_000_000]:
         with ExitStack() as stack:
-            columns[f"{count:,} events"] = results = _measure(new_location(stack), count, options.disk)
+            columns[f"{count:,} events"] = _measure(new_location(stack), count, options.disk)
+    labels = next(iter(columns.values()))
     measure.print_table(
         f"A journal with streams of {STREAM_EVENTS} events and a warm page cache. In parentheses is the highest private "
         "memory of the process and its children, which excludes mapped files and any server.",
         ["Measure", *columns],
-        [[label, *(column[label] for column in columns.values())] for label in results],
+        [[label, *(column[label] for column in columns.values())] for label in labels],
     )
 
 

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import journal
 from journal import Reducer, SequenceConflictError, Transaction
@@ -74,13 +74,13 @@ class Caller:
             self._actions += [self._load, self._load, self._execute]
 
     def run(self, streams: list[str]) -> None:
-        result: Result | None = None
+        stream, other = self._random.sample(streams, 2)
         for _ in range(ROUND_CALLS):
-            if not isinstance(result, Loaded | Conflicted):  # Otherwise, use the sequence while it is fresh.
-                stream, other = self._random.sample(streams, 2)
             began = time.monotonic_ns()
             result = self._random.choice(self._actions)(stream, other)
             append_line(self._file, Call(began, time.monotonic_ns(), result))
+            if not isinstance(result, Loaded | Conflicted):  # Otherwise, use the sequence while it is fresh.
+                stream, other = self._random.sample(streams, 2)
 
     def _append(self, stream: str, _: str) -> Result:
         write_id = uuid.uuid4().hex
@@ -146,9 +146,8 @@ def serve(location: Any, role: Role, file: Path, after: int, bug: Bug | None) ->
         follower = BackgroundCall(partial(follow, opened, role, file, after))
         callers = [Caller(opened, role, file) for _ in range(role.threads)]
         send_to_parent("ready")
-        message: Any
         while message := receive_from_parent():
-            streams, crash_at = message
+            streams, crash_at = cast("tuple[list[str], int]", message)
             injector.crash_at = injector.count + crash_at
             with injector.armed():
                 for thread in [BackgroundCall(partial(caller.run, streams)) for caller in callers]:

@@ -296,6 +296,7 @@ def test_round_trips_of_a_backlog(
         else:
             for first in range(0, 5000, commit_size):
                 call("append_all", "s", [(str(first + number), 1) for number in range(commit_size)])
+        events: list[Committed] = []
         for stream in ("s", None):
             counts.clear()
             assert len(call("read", stream, limit=1)) == counts.pop("trips") == 1
