@@ -4,13 +4,15 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from statistics import mean, median
 from typing import Any, NamedTuple
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.events.workloads import SMALL_EVENTS, take
+from benchmarks.events.stores import JournalStore
+from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, catch_up, reactions, take
 from benchmarks.jobs.fleet import Load, fleet, new_location
 from tests.support.postgres import Cluster, connect, programs
 
@@ -129,6 +131,25 @@ def _events(options: measure.Options, cluster: Cluster) -> None:
     _print(options, cluster, "event", "Events that one process appends, each call to a new stream.", workloads)
 
 
+def _consume(location: str) -> float:
+    with closing(JournalStore(location)) as store:
+        return catch_up(store, SMALL_EVENTS, effects=True)()
+
+
+def _react(location: str) -> float:
+    with closing(JournalStore(location)) as store:
+        return reactions(store, SMALL_EVENTS)()
+
+
+def _backlogs(options: measure.Options, cluster: Cluster) -> None:
+    workloads = [
+        Workload("`consume`", BATCH_EVENTS, _consume),
+        Workload("A reaction, `concurrency=8`", BATCH_EVENTS, _react),
+    ]
+    caption = f"A backlog of {BATCH_EVENTS} events with one effect each. The few commits that set it up count too."
+    _print(options, cluster, "event", caption, workloads)
+
+
 def _jobs(options: measure.Options, cluster: Cluster) -> None:
     with fleet(max(workers for workers, _, _ in JOBS) + 1) as processes:
         workloads = []
@@ -148,6 +169,6 @@ def run(options: measure.Options) -> None:
         print("\nSkipped the writer lock, which needs psycopg and a PostgreSQL installation.")
         return
     with servers.primary(options.disk) as cluster:
-        for name, part in (("events", _events), ("jobs", _jobs)):
+        for name, part in (("events", _events), ("backlogs", _backlogs), ("jobs", _jobs)):
             if options.selects(name):
                 part(options, cluster)
