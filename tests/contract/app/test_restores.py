@@ -195,6 +195,17 @@ def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Sho
     check()
 
 
+def test_logged_refusal_of_an_idempotent_intent_does_not_explain_a_found_result(shop: Shop) -> None:
+    def call(run: Callable[[], object]) -> None:
+        intent = Intent("k", run=run, reconcile=lambda _: "earlier mail", idempotency_window=WEEK)
+        shop.j.recover(0, intents=lambda _: [intent])
+
+    shop.lose(lambda: call(refuse))
+    shop.j.confirm_restored(logs=shop.logs)
+    call(shop.send)
+    assert shop.doubt() == ("found-after-restore", "earlier mail")
+
+
 def test_window_can_end_and_be_reopened(shop: Shop) -> None:
     def looks_up() -> bool:
         return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda _: "found") == Uncertain()
