@@ -60,7 +60,6 @@ class Selection:
         else:
             self._scan.check_start(self._limit)
             self._checked_head = self._store.known_head()
-            self._pace.start()
 
     def checked_pages(self, reader: Reader) -> Iterator[list[Committed]]:
         """Act like `pages`, but call `check_start` when the iteration starts."""
@@ -78,8 +77,8 @@ class Selection:
         return Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
 
     def _pages_forwards(self, reader: Reader) -> Iterator[list[Committed]]:
-        # The caller may have waited or written since `check_start` fetched the first page.
-        is_current = self._pace.is_fresh() and self._store.known_head() == self._checked_head
+        # The caller may have written since `check_start` fetched the first page.
+        is_current = self._store.known_head() == self._checked_head
         scan = self._scan if is_current else self._new_scan(reader)
         left = self._limit
         for page in unless_lost(reader, scan.pages(self._schema, left), self._after):
