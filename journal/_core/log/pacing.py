@@ -20,18 +20,19 @@ class Pace:
 
     Attributes:
         size: The number of events to read next.
+        count: The number of events that the reader has received from the last read.
     """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self.size = _store.PAGE_RECORDS
         self._monotonic = monotonic
         self._started_at = 0.0
-        self._count = 0
+        self.count = 0
 
     def start(self, count: int = 0) -> None:
         """Note that a read has ended, and that the reader gets `count` events."""
         self._started_at = self._monotonic()
-        self._count = count
+        self.count = count
 
     def is_fresh(self) -> bool:
         """Return whether the last read is recent enough to hand out more of its events."""
@@ -40,7 +41,7 @@ class Pace:
     def finish(self) -> None:
         """Note that the reader has handled its events, and adjust `size`."""
         seconds = max(self._monotonic() - self._started_at, 1e-9)
-        manageable = int(self._count * _FRESH_SECONDS / seconds)
+        manageable = int(self.count * _FRESH_SECONDS / seconds)
         self.size = max(_store.PAGE_RECORDS, min(manageable, grown(self.size)))
 
 
