@@ -29,6 +29,8 @@ PROJECTED_EVENTS = 2_000
 SQL_EVENTS = 500
 COMMANDS = 40
 WARM_UP_COMMANDS = 10
+WARM_UP_READS = 10
+"""A new connection to PostgreSQL plans each statement again for its first five calls."""
 EARLIER_EVENTS = 10
 TIMEOUT_SECONDS = 60
 """Long enough for a consumer or a process to start on a busy machine."""
@@ -150,13 +152,17 @@ def read_log(store: Store, samples: Sequence[Any]) -> Round:
 def rebuild(store: Store, samples: Sequence[Any], *, pure: bool = True) -> Round:
     """Compute a state that keeps every event. Each round has a new stream, so no cache or snapshot can help."""
     events, numbers = take(samples, REBUILD_EVENTS), itertools.count()
+    warm_up_streams = [f"warm-up-{number}" for number in range(WARM_UP_READS)]
+    for each in warm_up_streams:
+        store.append(each, events[:EARLIER_EVENTS], 0)
 
     def run() -> float:
         stream = f"stream-{next(numbers)}"
         store.use_reducer(None)
         store.append(stream, events, 0)
         store.use_reducer(ITEMS if pure else COPIED_ITEMS)
-        store.rebuild("empty")  # Connect before the time starts.
+        for each in warm_up_streams:
+            store.rebuild(each)
         started = time.perf_counter()
         state = store.rebuild(stream)
         seconds = time.perf_counter() - started
@@ -184,7 +190,8 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool) -> Round:
             return "receipt"
 
         store.append(f"stream-{next(numbers)}", events, 0)
-        store.read("empty")  # Connect before the time starts.
+        for _ in range(WARM_UP_READS):
+            store.read_page(0)
         started = time.perf_counter()
         with running(handle):
             finished.wait(TIMEOUT_SECONDS)
