@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -226,6 +227,21 @@ def test_close_waits_for_a_reconcile_in_flight(open_journal: Callable[..., Journ
     assert outcome == Accepted("m-1", "reconcile")
     wait_for(blocker.entered)
     assert open_journal().effect("k", run=unused(), reconcile=unused()) == outcome
+
+
+@pytest.mark.lmdb
+def test_restored_journal_looks_up_an_effect_whose_release_was_not_committed(
+    j: Journal, open_journal: Callable[..., Journal], tmp_path: Path
+) -> None:
+    times = [START]
+    j.backup(tmp_path / "backup")
+    restored = open_journal(tmp_path / "backup", clock=lambda: times[0])
+    restored.confirm_restored(look_up_for=0)
+    with pytest.raises(EffectUnresolvedError):
+        restored.effect("k", run=times.clear)  # Nothing can be recorded without the time.
+    times.append(START)
+
+    assert restored.effect("k", run=unused(), reconcile=Stub("m-1")) == Accepted("m-1", "reconcile")
 
 
 def test_error_has_the_stored_record_if_the_release_was_not_committed(open_journal: Callable[..., Journal]) -> None:
