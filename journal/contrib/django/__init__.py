@@ -118,7 +118,7 @@ def submit(
     if is_postgres and settings.JOURNAL.get("OUTBOX", True):
         return handler.submit(operation, id=id, delay=delay, connection=connection)
     job = handler.job(id)
-    if _is_taken(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
+    if _is_taken(job):  # Nothing is added, and a different value is refused while the transaction can roll back.
         return handler.submit(operation, id=id, delay=delay)
     apply_on_commit(opener, connection, handler._entries_for([(id, handler._input(operation))], delay))  # noqa: SLF001 - private to users
     return job
