@@ -255,7 +255,7 @@ class JournalStore(Store):
 
 
 class _HandWritten(Store):
-    """A store that caches each state in memory, and has no snapshots, operation IDs or checksums."""
+    """A store that caches each state in memory, and has no snapshots, event IDs or checksums."""
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}

@@ -242,7 +242,7 @@ def _drain_seconds(store: Store) -> float:
 
 
 def recover(store: Store, samples: Sequence[Any], *, settled: bool) -> Round:
-    """Recover operations with one effect each. If they are `settled`, their effects have already run."""
+    """Recover events with one effect each. If they are `settled`, their effects have already run."""
     events, numbers = take(samples, BATCH_EVENTS), itertools.count()
     sent: list[Any] = []
     cursor = 0

@@ -346,7 +346,7 @@ def full_limit(new_url: NewUrl, jobs: int = 48) -> Iterator[Count]:
 
 
 def payloads(new_url: NewUrl, jobs: int = 16, size: int = 1_000_000) -> Iterator[Count]:
-    """Drain a backlog of large operations with four workers, each on its own connections."""
+    """Drain a backlog of large inputs with four workers, each on its own connections."""
     url = new_url()
     done: list[int] = []
     received: list[int] = []

@@ -26,7 +26,7 @@ _DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
 def is_shallow(value: Any) -> bool:
     """Return true only if a value is within the depth limit. Return false if it has a class that is not known here."""
-    # Most operations are flat, and these two shortcuts halve the cost for them.
+    # Most events are flat, and these two shortcuts halve the cost for them.
     if type(value) is dict and _LEAVES.issuperset(map(type, value.values())):
         return True
     if isinstance(value, msgspec.Struct) and _LEAVES.issuperset(map(type, msgspec.structs.astuple(value))):

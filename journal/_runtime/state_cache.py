@@ -10,7 +10,7 @@ from journal._core.log.hooks import State
 from journal._support.sizes import VALUE_BYTES_MAX
 
 STATES_MAX: Final = 4_096
-"""The maximum number of cached states. An evicted state is rebuilt from its snapshot and the later operations."""
+"""The maximum number of cached states. An evicted state is rebuilt from its snapshot and the later events."""
 STATES_BYTES_MAX: Final = 4 * VALUE_BYTES_MAX
 
 
@@ -18,7 +18,7 @@ class StateCache:
     """A thread-safe LRU cache of committed states. A cached state may be out of date.
 
     Attributes:
-        generation: Counts the calls of `clear`. A state from an earlier generation may include lost operations.
+        generation: Counts the calls of `clear`. A state from an earlier generation may include lost events.
     """
 
     def __init__(self) -> None:

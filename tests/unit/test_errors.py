@@ -16,7 +16,7 @@ MESSAGES = [
     (errors.IdentityConflictError("s", "1", 0), "earlier in the same call"),
     (errors.SequenceConflictError("s", 2, 1), "at sequence 2, expected 1"),
     (errors.InvalidOperationError("s", "", "why"), "initial state of stream 's': why"),
-    (errors.InvalidOperationError("s", "1", "why"), "cannot append operation '1'"),
+    (errors.InvalidOperationError("s", "1", "why"), "cannot append event '1'"),
     (errors.InvalidOperationError("s", "1", "why", 4), "upcast="),
     (errors.InvalidOperationError("s", "1", "why", 4, was_read=True), "position 4: why; fix the reducer"),
     (errors.OperationRefusedError("s", "1", "ann", "why"), "'ann' on stream 's' was refused: why"),
@@ -24,7 +24,7 @@ MESSAGES = [
     (errors.CompactedCursorError(1, 4), "read each stream"),
     (errors.CompactedCursorError(1, 4, "s"), "start from 4"),
     (errors.StateErasedError("s"), "stream 's' was erased"),
-    (errors.InvalidCompactionError("s", "why", "mailer", "k"), "cannot drop operations of stream 's': why"),
+    (errors.InvalidCompactionError("s", "why", "mailer", "k"), "cannot drop events of stream 's': why"),
     (
         errors.EffectUnresolvedError("k", "run-failed", error="OSError"),
         "OSError; effect 'k' may have happened, so call again to reconcile",

@@ -1,4 +1,4 @@
-"""Events that reach a remote store late, because their owner was cut off from the server or was suspended."""
+"""Records that reach a remote store late, because their owner was cut off from the server or was suspended."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECED
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]
-"""An intent of this handle, and the event that ends it. Either may or may not have been committed."""
+"""An intent of this handle, and the record that ends it. Either may or may not have been committed."""
 
 
 def postpone(ctx: Context, intent: EffectEntry, ending: EffectEntry) -> None:
@@ -23,12 +23,12 @@ def postpone(ctx: Context, intent: EffectEntry, ending: EffectEntry) -> None:
 
 
 def mark_sent(ctx: Context, unsent: Unsent) -> None:
-    """Remove an event from memory after its `commit_decision` was committed."""
+    """Remove a record from memory after its `commit_decision` was committed."""
     ctx.unsent.pop(id(unsent), None)
 
 
 def commit_unsent(ctx: Context, encoded_key: bytes) -> Steps[None]:
-    """Commit the postponed events of one key."""
+    """Commit the postponed records of one key."""
     for unsent in ctx.unsent.copy().values():
         if unsent[0].key == encoded_key:
             yield commit_decision(ctx, unsent)
@@ -36,9 +36,9 @@ def commit_unsent(ctx: Context, encoded_key: bytes) -> Steps[None]:
 
 
 def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
-    """Return the decision that commits an event which `postpone` queued.
+    """Return the decision that commits a record which `postpone` queued.
 
-    If the intent is still open, the event ends it. If a failover lost the intent of a successful run, both are written.
+    If the intent is still open, the record ends it. If a failover lost the intent of a successful run, both are written.
     Otherwise a run's outcome or a withdrawal is added to the history as `LATE`, unless it is already recorded.
     """
     intent, ending = unsent
@@ -55,7 +55,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                 if state is not None and state.record == intent:
                     write = advance(state, [replace(ending, previous=state.position)], _store.SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
-                    # A failover lost the intent, and perhaps its operation. Without a record, the effect would run again.
+                    # A failover lost the intent, and perhaps its event. Without a record, the effect would run again.
                     # The step that made the request may be lost too, so a later call may have another one.
                     first = replace(intent, previous=state.position if state else 0, operation=0, request=None)
                     last = replace(ending, previous=PRECEDING, operation=0, request=None)
@@ -69,7 +69,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
 
 
 def _is_unreported(reader: _store.Reader, state: _store.Row[EffectEntry] | None, unsent: Unsent) -> bool:
-    """Return whether an event tells how an attempt has ended, and the history lacks it."""
+    """Return whether a record tells how an attempt has ended, and the history lacks it."""
     intent, ending = unsent
     events = [row.record for row in read_events(reader, state)] if state else []
     # If a withdrawn intent was never committed, its number may belong to another attempt, which did run.

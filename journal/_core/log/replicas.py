@@ -8,7 +8,7 @@ from journal.errors import OperationRefusedError
 
 
 def bind(reader: Reader, replica: str | None, operation: OperationRecord) -> list[ReplicaRecord]:
-    """Return the records to commit before an operation: a binding if `replica` is new to the stream, or else none.
+    """Return the records to commit before an event: a binding if `replica` is new to the stream, or else none.
 
     Raises:
         OperationRefusedError: The replica belongs to another actor.

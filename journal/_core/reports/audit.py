@@ -86,7 +86,7 @@ def _is_running(source: Store, entry: EffectEntry) -> bool:
 
 
 def _attempts(events: list[Row[EffectEntry]]) -> list[tuple[int, int]]:
-    """Return the start of each attempt and the time of the event that ended it. `events` has the newest first."""
+    """Return the start of each attempt and the time of the record that ended it. `events` has the newest first."""
     attempts: list[tuple[int, int]] = []
     ended_at = events[0].record.at
     for row in events:

@@ -26,7 +26,7 @@ _EFFECTS_MAX: Final = 10
 
 
 class Event(msgspec.Struct, frozen=True):
-    """An operation with its first effects. `record` is `None` if it was erased, or if it has a `problem`.
+    """An event with its first effects. `record` is `None` if it was erased, or if it has a `problem`.
 
     Only `find_event` sets `stored_by`, the job whose command has stored the event.
     """
@@ -100,7 +100,7 @@ def hidden_through(reader: Reader, stream: str) -> int:
 
 
 def _events(reader: Reader, rows: list[Row], hidden: int) -> list[Event]:
-    # No index leads from an operation to an effect whose key the application chose freely. Those that have not
+    # No index leads from an event to an effect whose key the application chose freely. Those that have not
     # succeeded are few, and matter most.
     pages = (
         reader.scan(table, _store.prefix_end(table), _store.PAGE_RECORDS) for table in (_store.OPEN, _store.PHASES)

@@ -189,7 +189,7 @@ def _back_from(reader: Reader, prefix: bytes, mark: bytes, page: int) -> Iterato
     return scan_valid_back(reader, prefix, prefix_end(prefix + mark), page)
 
 
-# Indexes in the order of the jobs' operations. Each is read from the position in `mark`, newest first.
+# Indexes in the order of the jobs' events. Each is read from the position in `mark`, newest first.
 
 
 def _merged(sources: Iterable[Iterable[Row[JobRecord]]], after: Place | None) -> Iterator[Found]:
@@ -202,13 +202,13 @@ def _place_of(row: Row[JobRecord]) -> Place:
 
 
 def _failing(reader: Reader, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs that have an error. The index sorts the handlers of an operation by the length of their names."""
+    """Yield the jobs that have an error. The index sorts the handlers of an event by the length of their names."""
     for _, rows in groupby(_back_from(reader, keys.FAILING, mark, page), key=lambda row: row.record.operation):
         yield from sorted(rows, key=_place_of, reverse=True)
 
 
 def _backlog(reader: Reader, handler: str, stream: str, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs that have no record. Pages grow from `page` operations, because any number may have a record."""
+    """Yield the jobs that have no record. Pages grow from `page` events, because any number may have a record."""
     oldest = next(reading.unrecorded_jobs(reader, handler, stream, 1), None)
     through = int.from_bytes(mark) or store.TIME_MAX
     while oldest and oldest.record.operation <= through:
@@ -217,7 +217,7 @@ def _backlog(reader: Reader, handler: str, stream: str, mark: bytes, page: int) 
         through, page = after, PAGE_RECORDS
 
 
-# Indexes of operations and labels
+# Indexes of events and labels
 
 
 def _with_prefix(
@@ -262,7 +262,7 @@ def _rarest_label(reader: Reader, labels: Labels) -> bytes:
 def _jobs_of(
     reader: Reader, selection: Selection, rows: Iterable[Row], prefix_bytes: int, after: Place | None, page: int
 ) -> Iterator[Found]:
-    """Yield the jobs that the rows of operations, submissions or labels refer to. `rows` may start with `after`."""
+    """Yield the jobs that the rows of events, submissions or labels refer to. `rows` may start with `after`."""
     remaining = iter(rows)
     while batch := list(islice(remaining, page)):
         names: dict[Place, JobName | None] = {}

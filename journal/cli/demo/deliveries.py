@@ -10,7 +10,7 @@ import msgspec
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._support.sizes import VALUE_BYTES_MAX
 
-# These limits make a delivery fit in an operation, and its ID in an effect key.
+# These limits make a delivery fit in an event, and its ID in an effect key.
 _ID_BYTES_MAX = 512
 _LINE_BYTES_MAX = 16 * 1024 * 1024
 
@@ -49,7 +49,7 @@ def _parse(line: bytes, seen: dict[str, Delivery]) -> Delivery:
         raise ValueError(f"{len(line)} bytes exceeds the limit of {_LINE_BYTES_MAX}")
     delivery = msgspec.json.decode(line, type=Delivery)
     msgspec.msgpack.encode(delivery)  # Rejects integers wider than 64 bits.
-    Codec().json.dump([delivery.payload], VALUE_BYTES_MAX)  # As deeply nested as in the operation.
+    Codec().json.dump([delivery.payload], VALUE_BYTES_MAX)  # As deeply nested as in the event.
     if not 0 < len(delivery.delivery.encode()) <= _ID_BYTES_MAX:
         raise ValueError(f"`delivery` must be 1 to {_ID_BYTES_MAX} bytes long")
     if seen.setdefault(delivery.delivery, delivery) != delivery:

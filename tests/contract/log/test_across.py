@@ -126,7 +126,7 @@ def test_whole_repeat_succeeds_before_expected_is_checked(j: Journal) -> None:
 
 
 @pytest.mark.parametrize(
-    "credit, message", [(("cy", "t1", 50), "other operations"), (("bob", "t1", 60), "different value")]
+    "credit, message", [(("cy", "t1", 50), "other events"), (("bob", "t1", 60), "different value")]
 )
 def test_id_that_is_reused_for_another_transfer_is_refused(j: Journal, credit: Any, message: str) -> None:
     first = j.append_across(TRANSFER)

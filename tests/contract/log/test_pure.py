@@ -107,7 +107,7 @@ def test_failed_replay_names_the_event(open_journal: Open) -> None:
     with open_journal() as plain:
         store(plain, 1, "two", 3)
 
-    with pytest.raises(InvalidOperationError, match="cannot apply operation '1'"):
+    with pytest.raises(InvalidOperationError, match="cannot apply event '1'"):
         open_journal(state=Reducer(int, lambda total, event: total + event, int, pure=True)).load("s")
 
 

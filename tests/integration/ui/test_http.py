@@ -111,7 +111,7 @@ def test_long_history_shows_the_first_and_latest_events(app: App) -> None:
         page = client.get('effect?key="often"').text
 
     assert re.findall(r'title="Position (\d+)"', page) == [positions[0], *positions[-499:]]
-    assert "40 events omitted after the first" in page
+    assert "40 records omitted after the first" in page
 
 
 def test_invalid_or_stale_request_changes_nothing(app: App) -> None:

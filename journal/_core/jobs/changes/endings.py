@@ -65,7 +65,7 @@ _STORED_FIELDS: Final = (
 )
 """The fields of an `Ending` that are copied to the job's record."""
 FINAL_EVENTS: Final = ("complete", "fail", "cancel")
-"""The events of the endings after which a job does not run again."""
+"""The transitions of the endings after which a job does not run again."""
 
 
 def release(job: JobRecord) -> Ending:
@@ -180,7 +180,7 @@ def _gives_way(job: JobRecord, ending: Ending) -> bool:
 def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
     """Return whether an operator has resolved the effect for which a job is about to wait or park with `reason`.
 
-    `entry` is the effect's last event. It may come from a caller that ran the effect again after the resolution.
+    `entry` is the effect's last record. It may come from a caller that ran the effect again after the resolution.
     """
     if entry.via is records.VIA_RESOLVE or entry.phase is records.CLEARED:
         return True

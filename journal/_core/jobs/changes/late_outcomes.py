@@ -1,8 +1,8 @@
 """Outcomes that their owner reported after another process had ended the attempt, as after a network partition.
 
-Such a `LATE` event changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
+Such a `LATE` record changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
 it. If an at-most-once effect has run again meanwhile, a success marks a *known duplicate* until an operator
-acknowledges it. An event that was dealt with is superseded by a copy whose `via` is not `RUN`.
+acknowledges it. A record that was dealt with is superseded by a copy whose `via` is not `RUN`.
 """
 
 from __future__ import annotations

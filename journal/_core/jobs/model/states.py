@@ -1,6 +1,6 @@
 """The job state machine, and the writes that apply it.
 
-A job has a *status*, which users see, and a `Place` in the queue. Every change is an event in `TRANSITIONS` or `MOVES`,
+A job has a *status*, which users see, and a `Place` in the queue. Every change is listed in `TRANSITIONS` or `MOVES`,
 and `change` writes its record.
 """
 
@@ -43,7 +43,7 @@ TRANSITIONS: Final[dict[str, dict[JobStatus, JobStatus]]] = {
     "retry": {"parked": "pending"},
     "cancel": dict.fromkeys(UNFINISHED, "cancelled"),
 }
-"""The events that set a job's status: the statuses in which each applies, and the status that follows."""
+"""The changes that set a job's status: the statuses in which each applies, and the status that follows."""
 
 Move = Literal[
     "fire", "advance", "notify", "watch", "unassign", "interrupt", "settle", "leave", "mark", "unmark", "erase"
@@ -68,7 +68,7 @@ MOVES: Final[dict[str, dict[Place, Place]]] = {
     # The cancellation of a job's descendants starts or ends, or the job's content is erased.
     **{event: {place: place for place in get_args(Place)} for event in ("mark", "unmark", "erase")},
 }
-"""The events that keep a job's status and its fields: the places in which each applies, and the place that follows."""
+"""The changes that keep a job's status and its fields: the places in which each applies, and the place that follows."""
 
 _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("due_at", "reason", "error", "traceback", "effect", "wait", "gather", "actor", "note", "worker")),
@@ -84,9 +84,9 @@ _NO_POSITION: Final = 1 << 62
 
 
 def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any) -> Write:
-    """Return the write that applies an event to a job, and sets `fields`. It conflicts like that of `supersede`.
+    """Return the write that applies a change to a job, and sets `fields`. It conflicts like that of `supersede`.
 
-    With an event in `TRANSITIONS`, pass `is_behind` if the job gets behind an earlier one, or stops being so.
+    With a change in `TRANSITIONS`, pass `is_behind` if the job gets behind an earlier one, or stops being so.
     """
     job = row.record
     if event in MOVES:

@@ -1,4 +1,4 @@
-"""The state of the events and jobs that a job can wait for."""
+"""The state of the messages and jobs that a job can wait for."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def event_topic(name: str) -> bytes:
 
 
 def event_names(topics: Iterable[bytes]) -> list[str]:
-    """Return the names in the event topics among `topics`."""
+    """Return the names in the message topics among `topics`."""
     return [topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)]
 
 
@@ -126,7 +126,7 @@ def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]
     """Act like `finished_jobs`, but return only the position of each record, which may hold a large result."""
     jobs = {topic: keys.split_job_key(topic[1:]) for topic in topics if topic.startswith(Topic.JOB)}
     prefixes = {name: [keys.status_prefix(status, name) for status in FINISHED] for name in dict(jobs.values())}
-    # A `job_key` starts with the position of the operation.
+    # A `job_key` starts with the position of the event.
     wanted = {prefix + topic[1:9]: topic for topic, (handler, _) in jobs.items() for prefix in prefixes[handler]}
     # Children are mostly submitted together, so one range for each status has few rows of other jobs.
     spans = [list(group) for _, group in groupby(sorted(wanted), key=itemgetter(slice(-8)))]
@@ -137,7 +137,7 @@ def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]
 
 
 def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:
-    """Return whether one of the jobs in `topics` has finished, or one of the events has a value that is not in `used`."""
+    """Return whether one of the jobs in `topics` has finished, or one of the messages has a value that is not in `used`."""
     for name in event_names(topics):
         if any(position not in used for position in _locate_values(reader, keys.events_prefix(job, name)).values()):
             return True
@@ -147,7 +147,7 @@ def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Conta
 def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[bytes, Row[Any]]:
     """Read the sources of a wait that are ready, by topic.
 
-    The row for an event is its next value, that for a job has only its position, and that for a deleted job its time.
+    The row for a message is its next value, that for a job has only its position, and that for a deleted job its time.
     """
     ready: dict[bytes, Row[Any]] = {topic: Row(b"", end) for topic, end in locate_finished(reader, topics).items()}
     for topic in topics:

@@ -1,6 +1,6 @@
 """How a job gets from its submission to a worker.
 
-schedules  appends an operation for each tick of a schedule
+schedules  appends an event for each tick of a schedule
 privacy    decides whether a handler's stream is private
 intake     saves an app's declarations, and records the new jobs that have an order, a priority or a debounce
 lanes      a worker's cached view of the jobs that it could claim

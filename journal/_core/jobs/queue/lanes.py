@@ -161,12 +161,12 @@ class Backlog(Lane):
     def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float]) -> None:
         super().__init__(b"", LaneKind.NEW, has_more=False)
         self._handler = handler
-        self._unrecorded: dict[int, None] = {}  # the positions of the operations, in order
+        self._unrecorded: dict[int, None] = {}  # the positions of the events, in order
         self._cursor = 0
         self._through = 0
         self._monotonic = monotonic
         self._is_draining = False  # whether the workers have had more jobs than they can start at once
-        self._oldest = (0, 0.0)  # the position of the oldest job's operation, and since when it has been the oldest
+        self._oldest = (0, 0.0)  # the position of the oldest job's input, and since when it has been the oldest
 
     def forget(self) -> None:
         """Drop the cached jobs and the progress of the cursor."""
