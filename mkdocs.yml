@@ -63,7 +63,7 @@ nav:
       - guarantees.md
       - comparison.md
       - glossary.md
-  - The event journal:
+  - Building a service:
       - Tutorial: event-journal/index.md
       - event-journal/service.md
       - event-journal/commands.md
