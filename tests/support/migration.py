@@ -74,14 +74,14 @@ class OtherVersion:
 
 @pytest.fixture(scope="session")
 def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Return a function that returns a directory with the packages of a release, such as "0.5".
+    """Return a function that returns a directory with the packages and examples of a release, such as "0.5".
 
     Mark the test with `needs("git history")`.
     """
 
     @functools.cache
     def extract(release: str) -> Path:
-        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery"]
+        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples"]
         try:
             archive = subprocess.check_output(command, cwd=ROOT)
         except (FileNotFoundError, subprocess.CalledProcessError):
