@@ -139,3 +139,52 @@ def test_repeated_wait_for_a_result_loses_each_race_again_in_a_replay(site: Site
     site.run()
 
     assert finished == [False] * 6
+
+
+@pytest.mark.parametrize("kind", ["result", "step", "first step"])
+def test_timeout_keeps_its_place_in_a_replay_if_the_call_succeeds_later(site: Site, app: App, kind: str) -> None:
+    orders: list[list[str]] = []
+
+    @app.step(once_per=lambda name: name)
+    async def fetch(name: str) -> None:
+        if not orders[0]:
+            await asyncio.Event().wait()
+
+    @app.step
+    async def outlast_timeout() -> None:
+        while not orders[0]:  # noqa: ASYNC110 - each execution has its own tasks
+            await asyncio.sleep(0.01)
+
+    @app.handler
+    async def child() -> None:
+        pass
+
+    @app.handler
+    async def work() -> None:
+        order: list[str] = []
+        orders.append(order)
+        if kind != "first step":
+            await child.submit_async(id="child", delay=30)
+
+        async def call() -> None:
+            await (child.job("child").result_async() if kind == "result" else fetch("rates"))
+
+        async def give_up() -> None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(0.1):
+                    await call()
+            order.append("timeout")
+
+        async def compete() -> None:
+            await outlast_timeout()
+            order.append("step")
+
+        await asyncio.gather(give_up(), compete())
+        await asyncio.create_task(call())
+        await app.sleep_async("pause", 60)
+
+    job = work.submit(id="1")
+    site.run()
+
+    assert job.info().status == "completed"
+    assert orders == [["timeout", "step"]] * len(orders)
