@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice, pairwise
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -46,11 +46,6 @@ def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tup
     while sequences := {row.key[1:].decode(): sequence_of(row) for row in islice(rows, limit)}:
         epochs = read_epochs(reader, sequences)
         yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items() if not epoch.is_private)
-
-
-def count_streams(store: Any) -> int:
-    """Count the public and private streams."""
-    return int(store.count(_store.STREAMS))
 
 
 def event_page(reader: Reader, stream: str, through: int) -> tuple[list[Event], int | None]:
