@@ -11,9 +11,12 @@ import os
 import pathlib
 import random
 import re
+import sqlite3
 import subprocess
 import sys
 import tempfile
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -38,7 +41,7 @@ class Order:
     cents: int
 
 
-def fill(app: journal.App, clock: ManualClock) -> None:
+def fill(app: journal.App, clock: ManualClock, database: pathlib.Path) -> None:
     """Simulate an hour of orders, with a few lost mails and an outage of the payment provider at the end."""
     rng = random.Random(5)  # noqa: S311 - reproducible sample data
 
@@ -55,29 +58,40 @@ def fill(app: journal.App, clock: ManualClock) -> None:
         if order.number in (1142, 1163):
             raise TimeoutError("the mail server did not answer")
 
-    @app.handler("orders", labels=lambda order: {"email": order.email})
-    def fulfil(order: Order) -> None:
-        charge(order)
-        send_receipt(order)
+    @app.read_model(
+        lambda: sqlite3.connect(database), reset=["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
+    )
+    def sales(db: sqlite3.Connection, event: journal.Committed[Order]) -> None:
+        db.execute("INSERT INTO sales VALUES (?)", (event.operation.cents,))
+
+    @app.handler(on=Order)
+    def fulfil(event: journal.Committed[Order]) -> None:
+        charge(event.operation)
+        send_receipt(event.operation)
         app.sleep("cancellation-window", 240)
 
     for number in range(1000, 1200):
         clock.advance(rng.expovariate(1 / (9 if 1080 < number < 1160 else 26)))
         email = f"{rng.choice(('ana', 'ben', 'chiara', 'dev', 'emeka'))}@example.org"
-        fulfil.submit(Order(number, email, rng.randrange(900, 20_000, 50)), id=f"order-{number}")
+        app.journal.append(f"order-{number}", Order(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
         app.recover()
     clock.advance(5)
     app.recover()
 
 
-def start_consumers(j: journal.Journal, clock: ManualClock, threads: ThreadPoolExecutor) -> None:
-    """Run one consumer that is up to date, and leave another one behind."""
-    first = j.append("payments", {"cents": 1200}, op_id="payment-311")
-    last = j.append("payments", {"cents": 4500}, op_id="payment-312")
-    j.save_cursor("revenue-report", first.position, stream="payments")
-    clock.advance(12)
-    threads.submit(j.consume, "invoices", intents=lambda _payment: [], stream="payments", start="beginning")
-    j.wait_for_cursor("invoices", last.position)
+def start_stuck_consumer(j: journal.Journal, threads: ThreadPoolExecutor) -> None:
+    """Run a consumer until it fails on one of the last orders."""
+    failed = threading.Event()
+
+    def invoices(event: journal.Committed[Order]) -> list[journal.Intent]:
+        if event.operation.number == 1187:
+            failed.set()
+            raise LookupError("no tax rate for the region 'XI'")
+        return []
+
+    threads.submit(j.consume, "invoices", intents=invoices, start="beginning", retry=journal.Retry(attempts=1))
+    failed.wait()
+    time.sleep(1)  # for the consumer to store its failure
 
 
 def write_payment_history(path: pathlib.Path) -> None:
@@ -124,22 +138,24 @@ def save_screenshot(browser: Browser, name: str, svg: str) -> None:
 
 def main() -> None:
     """Write all screenshots."""
-    logging.getLogger("journal").setLevel(logging.ERROR)
+    logging.getLogger("journal").setLevel(logging.CRITICAL)
     clock = ManualClock()
     with (
+        tempfile.TemporaryDirectory() as directory,
         chromium() as browser,
         ThreadPoolExecutor() as threads,
-        contextlib.closing(journal.App(":memory:", clock=clock, concurrency=1)) as app,
-        tempfile.TemporaryDirectory() as directory,
+        contextlib.closing(journal.App(":memory:", operation=Order, clock=clock, concurrency=1)) as app,
     ):
-        fill(app, clock)
-        start_consumers(app.journal, clock, threads)
+        fill(app, clock, pathlib.Path(directory) / "sales.db")
+        start_stuck_consumer(app.journal, threads)
         with (
             app.worker(),
             serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
             browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
         ):
             page.goto(url)
+            top = page.get_by_role("heading", name="Activity").evaluate("node => node.getBoundingClientRect().top")
+            page.set_viewport_size({"width": 1280, "height": round(top) + 278})  # ends below the first row of charts
             page.screenshot(path=OUTPUT / "ui.png")
         write_payment_history(pathlib.Path(directory) / "shop.journal")
         save_screenshot(browser, "show.png", terminal('journal show shop.journal ["charge",7]', directory, 150))
