@@ -19,6 +19,8 @@ from tests.support import cli, postgres
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 STORES = ("lmdb", "postgres")
 SCHEMA = "release_fixture"
+MIGRATED_FROM = {"migrated": ("v0.5", "migrated"), "migrated_progress": ("v0.5", "progress")}
+"""The new fixtures that do not start empty, each with the release and name of the fixture that it continues."""
 
 
 @dataclass(frozen=True)
@@ -87,8 +89,8 @@ def _write(fixture: Fixture, server: str, work: Path) -> None:
     program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
     location = str(work / "data") if fixture.store == "lmdb" else postgres.with_schema(server, SCHEMA)
     (work / "provider.jsonl").touch()
-    if fixture.name == "migrated":
-        Fixture("v0.4", "jobs", fixture.store).load(location, work)
+    if fixture.name in MIGRATED_FROM:
+        Fixture(*MIGRATED_FROM[fixture.name], fixture.store).load(location, work)
         assert cli.run("store", "migrate", location).exit_code == 0
     run_program(program, "start", fixture.name, location, work)
     fixture.write("provider.jsonl", (work / "provider.jsonl").read_bytes())

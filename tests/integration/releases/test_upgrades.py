@@ -22,6 +22,7 @@ from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_prog
 CHECKSUMS = {
     "v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0",
     "v0.5": "74e12f29df03c1443f76cba9b4e8a8d05dcef0a6eaa5ae04664aed63ce7293ae",
+    "v0.6": "3f1a66936356f3ea27c3bb0264be742ed38a503d57881cd03ec9203b07cefd83",
 }
 
 FIXTURES = [
@@ -221,3 +222,30 @@ def test_version_0_5_left_consumers_published_values_and_held_slots(store: str) 
     assert reasons["export/in line"] == "limit"
     assert reasons["trip/unlisted"] == "code-changed"
     assert progress["result"]["export/sleeping"]["status"] == ["started", {"uploaded": "sleeping"}, "done"]
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_6_left_commands_reactions_and_a_read_model(store: str) -> None:
+    report = Fixture("v0.6", "service", store).report()
+    before, after, seen = report["before"]["jobs"], report["after"]["jobs"], report["result"]
+    refused = "fulfil/order-sold out/1/request sold out"
+
+    assert (before[refused]["reason"], after[refused]["result"]) == ("sleep", "only 7 left")
+    assert "fulfil/order-backlog 1/1/request backlog 1" in after.keys() - before.keys()
+    assert (seen["repeated"], seen["other_arguments"]) == ([True, True], "IdentityConflictError")
+    assert (seen["imported_again"], seen["states"]["order-old"]) == (0, ["Order.Created"])
+    assert (seen["events_after_snapshot"], seen["findings"]) == (1, [])
+    assert dict(seen["sales"]).items() >= {"order-completed": 1, "order-backlog 1": 0}.items()
+    assert seen["held"] == (2 if store == "postgres" else 0)
+    assert "order-of eve" not in seen["states"]
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_6_left_skipped_events_repeated_calls_and_logged_effects(store: str) -> None:
+    skips, turns, window = (Fixture("v0.6", name, store).report()["result"] for name in ("skips", "turns", "window"))
+    reasons = {reason for reason, _ in window["uncertain"].values()}
+
+    assert set(skips["skipped_before"].values()) == {"skip", "failed", "retry"}
+    assert skips["skipped_after"] == {"listed": "skip"}
+    assert turns["turns"] > 0
+    assert reasons == {"result-lost", "arguments-changed", "found-after-restore"}
