@@ -141,14 +141,16 @@ def test_repeated_wait_for_a_result_loses_each_race_again_in_a_replay(site: Site
     assert finished == [False] * 6
 
 
-@pytest.mark.parametrize("kind", ["result", "step", "first step"])
-def test_timeout_keeps_its_place_in_a_replay_if_the_call_succeeds_later(site: Site, app: App, kind: str) -> None:
+@pytest.mark.parametrize("kind", ["result", "step", "first step", "failing step"])
+def test_timeout_keeps_its_place_in_a_replay_if_the_call_ends_later(site: Site, app: App, kind: str) -> None:
     orders: list[list[str]] = []
 
-    @app.step(once_per=lambda name: name)
+    @app.step(once_per=lambda name: name, permanent=KeyError)
     async def fetch(name: str) -> None:
         if not orders[0]:
             await asyncio.Event().wait()
+        if kind == "failing step":
+            raise KeyError(name)
 
     @app.step
     async def outlast_timeout() -> None:
@@ -180,7 +182,8 @@ def test_timeout_keeps_its_place_in_a_replay_if_the_call_succeeds_later(site: Si
             order.append("step")
 
         await asyncio.gather(give_up(), compete())
-        await asyncio.create_task(call())
+        with contextlib.suppress(EffectFailedError):
+            await asyncio.create_task(call())
         await app.sleep_async("pause", 60)
 
     job = work.submit(id="1")

@@ -184,7 +184,9 @@ class JobRecorder(Recorder):
         known = self._history.record_of(call) or call
         if note := self.notes.get(call_id(call)):
             known = msgspec.structs.replace(known, **note.fields)
-        if known.has_turns and known.seen_outcome == seen_outcome:  # A later use must not move the first one.
+        follows_cancellation = known.kind == "step" and seen_outcome == "failed" and known.cancelled_after > 0
+        # A later use must not move the first one.
+        if known.has_turns and (known.seen_outcome == seen_outcome or (follows_cancellation and known.outcome)):
             outcome = known.outcome
         fields |= {"seen_outcome": seen_outcome, "error": error, "outcome": outcome}
         self.note(call, fields)
