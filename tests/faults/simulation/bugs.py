@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from journal._core.commands import CommandCall, Transaction
 from journal._core.consumers.consume import EffectConsumer
 from journal._core.consumers.project import ReadModelConsumer
-from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
+from journal._core.effects import endings as effect_endings, intents, ledger, lookups, lost, outcomes, protocol
 from journal._core.effects.calls import EffectCall, Progress
 from journal._core.jobs.changes import endings
 from journal._core.jobs.limits import permits
@@ -73,6 +73,11 @@ def _find_nothing(*_: Any) -> Any:
     yield from ()
 
 
+def _without_suspicion(real: Any, *arguments: Any) -> Any:
+    incarnation, _ = real(*arguments)
+    return incarnation, None
+
+
 def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
     """Let the first owner decide whether all owners are alive."""
     return set(owners) if real(source, sorted(owners)[:1]) else set()
@@ -111,7 +116,7 @@ EFFECT_BUGS: Final = {
         effect_endings, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
     ),
     "open intent runs again": Bug(protocol, "decide", _never_reconcile, "was repeated|was discarded"),
-    "restore is ignored": Bug(protocol, "read_restored", lambda *_: None, "held effect was started"),
+    "restore is ignored": Bug(lost, "_review", _without_suspicion, "held effect was started"),
     "stop is ignored": Bug(Window, "check_halted", _do_nothing, "after recovery stopped"),
     "grace is ignored": _ignoring("within-grace", "within grace", {"request-times-out": 0.5}),
     "silent owner counts as dead": _ignoring("owner-silent", "silent owner", {"always-silent": 1}),
@@ -142,7 +147,7 @@ COMMAND_BUGS: Final = {
 CONSUMER_BUGS: Final = {
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
     "checkpoint is ignored": Bug(
-        ReadModelConsumer, "_read_page", _read_after_saved_cursor, "each event once", {"restore": 0, "rebuild": 0}
+        ReadModelConsumer, "_read_events", _read_after_saved_cursor, "each event once", {"restore": 0, "rebuild": 0}
     ),
     "gap is ignored": Bug(
         restores, "surviving_cursor", lambda _real, _reader, cursor, _head: cursor, "lost checkpoint", {"restore": 1}
