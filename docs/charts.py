@@ -11,7 +11,7 @@ RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results"
 CHART = pathlib.Path(__file__).parent / "peers.svg"
 
 COMMAND = "Command, not cached"
-"""The row that the results of version 0.5 lack. It is not counted, so that the wins of versions can be compared."""
+"""This row is not counted, so that the wins of versions can be compared."""
 EVENT_WORKLOADS = {
     "Append, one writer": "Append",
     "Append, 32 threads": "Append from 32 threads",
@@ -21,8 +21,8 @@ EVENT_WORKLOADS = {
     "Read a stream of 50": "Read a stream of 50",
     "Rebuild a growing state": "The same without `pure=True`",
     "The same with pure=True": "Rebuild a state that grows to 400 items",
-    "Run an effect per event": "`consume`, one effect per event",
-    "Update a read model": "`project`",
+    "consume, one effect each": "`consume`, one effect per event",
+    "project, in memory": "`project`",
 }
 """The label of each row in the chart, and in the benchmark's output."""
 WORKERS = {"1 worker": 1, "4 workers": 4}
@@ -117,8 +117,6 @@ def event_columns(output: str) -> Iterator[Column]:
         systems = cells("Workload", section)
         rows = {}
         for label, workload in EVENT_WORKLOADS.items():
-            if label == COMMAND and workload not in output:
-                continue
             row = dict(zip(systems, cells(workload, section), strict=True))
             peers = [number(row[system]) for system in systems if system.startswith("eventsourcing")]
             rows[label] = Rates(number(row["journal"]), peers)
@@ -132,9 +130,8 @@ def wins(columns: list[Column]) -> str:
     default = sum(rates.own > rates.peers[0] for rates in rows)
     functions = sum(rates.own > rates.peers[-1] for rates in rows)
     both = sum(rates.own > max(rates.peers) for rates in rows)
-    scope = "of events other than the command" if COMMAND in columns[0].rows else "of events"
     return (
-        f"Of the {len(rows)} comparisons {scope}, effect-journal wins {default} against the default, "
+        f"Of the {len(rows)} comparisons of events other than the command, effect-journal wins {default} against the default, "
         f"{functions} against the functions and {both} against both."
     )
 
