@@ -191,3 +191,49 @@ def test_timeout_keeps_its_place_in_a_replay_if_the_call_ends_later(site: Site, 
 
     assert job.info().status == "completed"
     assert orders == [["timeout", "step"]] * len(orders)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_declined", [False, True])
+def test_effect_that_timed_out_before_it_started_does_so_again_after_a_later_use(
+    site: Site, app: App, is_declined: bool
+) -> None:
+    sent: list[str] = []
+    counts: list[int] = []
+
+    @app.step
+    async def keep_running() -> None:
+        while not counts:  # noqa: ASYNC110 - each execution has its own tasks
+            await asyncio.sleep(0.01)
+
+    @app.effect(once_per=lambda name: name, limit=app.limit("provider", rate=(1, 60)), permanent=Boom)
+    async def mail(name: str) -> None:
+        sent.append(name)
+        if is_declined and name == "bob":
+            raise Boom
+
+    @app.handler
+    async def work() -> int:
+        await mail("ann")
+        running = asyncio.create_task(keep_running())
+        timeouts = 0
+        for _ in range(2):
+            try:
+                async with asyncio.timeout(0.1):
+                    await mail("bob")
+            except TimeoutError:
+                timeouts += 1
+        counts.append(timeouts)
+        await running
+        with contextlib.suppress(EffectFailedError):
+            await mail("bob")
+        await app.sleep_async("pause", 60)
+        return timeouts
+
+    job = work.submit(id="1")
+    site.run()
+
+    assert job.info().status == "completed"
+    assert counts == [2] * len(counts)
+    assert job.result() == 2
+    assert sent == ["ann", "bob"]
