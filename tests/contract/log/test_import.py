@@ -78,7 +78,7 @@ def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
         (row(2, metadata={"attempt": 1}), ValueError, "metadata"),
         ({"stream": "ann", "op_id": "2", "at": PAST}, ValueError, "operation"),
         (("ann", "2", PAST, 2), ValueError, "object"),
-        (row(2, operation="two"), InvalidOperationError, "operation"),
+        (row(2, operation="two"), InvalidOperationError, "value does not match the declared type"),
         (row(2, actor="eve"), OperationRefusedError, "authorize"),
         (row(1, operation=2), IdentityConflictError, "different value"),
     ],
