@@ -174,8 +174,10 @@ def test_call_that_cannot_be_replayed_parks_the_job(app: App, calls: Any, messag
 )
 def test_refusal_can_be_moved_but_not_renamed(site: Site, app: App, attribute: str, expected: Any) -> None:
     job, _ = start(app, [(change, -1)])
+    # A dataclass with slots leaves an earlier class of the same name. Other test modules have a `SoldOut` too.
+    classes = [cls for cls in Refused.__subclasses__() if cls.__module__ == __name__]
     with contextlib.ExitStack() as stack:
-        for cls in Refused.__subclasses__():
+        for cls in classes:
             stack.callback(setattr, cls, attribute, getattr(cls, attribute))
             setattr(cls, attribute, "other")
         site.run()
