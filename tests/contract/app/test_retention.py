@@ -29,6 +29,7 @@ from journal._core.jobs.running import recording
 from journal._core.removal import deletion, expiry, retention
 from journal._format.records import LATE, VIA_RESOLVE, EffectEntry
 from journal._storage.lmdb.format import log_key
+from journal._storage.postgres.reader import QueryReader
 from journal.admin import Admin
 from journal.errors import CorruptRecordError, EffectPrunedError, JobNotFoundError, JournalFullError
 from journal.testing import ManualClock
@@ -901,7 +902,7 @@ def test_operation_that_is_deleted_during_a_read_is_not_corrupt(
     shop.recover()
     j, admin = shop.app.journal, Admin(shop.app.journal)
     admin.erase("orders", "a", **BY)
-    before(j._store, "read_log", lambda: shop.expire(DAY))
+    before(QueryReader if j._store.is_remote else j._store, "read_log", lambda: shop.expire(DAY))
 
     if reader == "job_detail":
         with pytest.raises(JobNotFoundError):
