@@ -69,7 +69,11 @@ def test_slow_effect_is_hung_only_after_its_time(
     assert (hung.is_stuck, hung.reason, hung.op_id) == (True, "hung", "slow")
 
 
-def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(j: Journal, clock: Clock) -> None:
+def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(
+    j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Each page is meant to be slow, but the test's clock does not move the monotonic time.
+    monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 0)
     j.save_cursor("view", 0)
     for stream, minutes in enumerate([59, 59, 59, 60]):
         j.append_all(str(stream), [(str(number), minutes) for number in range(200)])
