@@ -67,6 +67,7 @@ def worker(
             event="worker_started",
             journal=location,
         )
+        sys.stdout.flush()
         wait_for_signal()
 
 

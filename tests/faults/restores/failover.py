@@ -13,6 +13,7 @@ from tests.faults.restores.drill import Drill
 from tests.faults.restores.provider import JOB_ROUTES, KILLS, Order
 from tests.faults.restores.service import POLL_SECONDS
 from tests.support.postgres import Cluster, sql
+from tests.support.threads import wait_until
 
 
 class FailoverDrill(Drill):
@@ -63,9 +64,14 @@ class FailoverDrill(Drill):
         return process.wait()
 
     def _start_worker(self, number: int) -> subprocess.Popen[bytes]:
+        """Wait until the worker has opened the journal. One that finds a standby at its start exits."""
         command = [sys.executable, "-m", "journal", "worker", "tests.faults.restores.worker:app"]
         environment = os.environ | {"DRILL_JOURNAL": self.location, "DRILL_DIRECTORY": str(self.directory)}
-        with (self.directory / f"worker-{number}.log").open("ab") as log:
+        environment.pop("PYTHONUNBUFFERED", None)
+        path = self.directory / f"worker-{number}.log"
+        with path.open("ab") as log:
+            start = log.tell()
             worker = self._stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
         self._stack.callback(worker.kill)
+        wait_until(lambda: worker.poll() is not None or b"running the jobs" in path.read_bytes()[start:])
         return worker
