@@ -56,6 +56,10 @@ def divide(tx: Transaction) -> None:
     tx.append("stock", 6 // tx.load("stock"))
 
 
+def append_text(tx: Transaction) -> None:
+    tx.append("stock", "many")
+
+
 def refuse_with_client(tx: Transaction) -> None:
     error = Refused()
     vars(error)["client"] = object()
@@ -156,6 +160,14 @@ def test_other_exception_is_hidden_from_the_handler(site: Site, app: App) -> Non
     job.retry()
     site.run()
     assert (status(job), stock(app)) == (COMPLETED, [2, 3])
+
+
+def test_error_of_the_journal_has_no_advice_to_change_its_class(app: App) -> None:
+    job, seen = start(app, [(append_text,)], retry=Retry(attempts=1))
+
+    assert (status(job), seen) == (("parked", "retries-exhausted"), [])
+    assert "InvalidOperationError" in job.info().error
+    assert "journal.Refused" not in job.info().error
 
 
 @pytest.mark.parametrize(
