@@ -12,16 +12,15 @@ from multiprocessing.synchronize import Barrier, Event
 from pathlib import Path
 from typing import Any
 
-from benchmarks import measure, servers
-from benchmarks.jobs.fleet import new_location
+from benchmarks import measure
+from benchmarks.jobs.fleet import Places, new_location, run_on_both_stores
 from journal import App, Committed, Transaction
-from tests.support.postgres import Cluster, programs
+from tests.support.postgres import Cluster
 
 PROVIDER_SECONDS = 0.05
 SLOTS = 8
 COMMIT_EVENTS = 20
 SPAWN = multiprocessing.get_context("spawn")
-Places = dict[str, Cluster | Path]
 
 
 @dataclass
@@ -164,11 +163,4 @@ def _idle(options: measure.Options, places: Places) -> None:
 
 def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
-    with contextlib.ExitStack() as stack:
-        places: Places = {"LMDB": options.disk}
-        if not options.quick and measure.installed_version("psycopg") and programs():
-            places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
-        for name, part in (("workers", _workers), ("memory", _memory), ("idle", _idle)):
-            if options.selects(name):
-                measure.progress(name)
-                part(options, places)
+    run_on_both_stores(options, {"workers": _workers, "memory": _memory, "idle": _idle})

@@ -16,8 +16,9 @@ from typing import Any, NamedTuple
 
 import psutil
 
+from benchmarks import measure, servers
 from benchmarks.jobs import worker
-from tests.support.postgres import Cluster, sql
+from tests.support.postgres import Cluster, programs, sql
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 _DRAIN_SECONDS_MAX = 120
@@ -26,6 +27,7 @@ _SETTLE_SECONDS = 0.2
 
 
 _PLAIN_EVERY_SECONDS = 0.3
+Places = dict[str, Cluster | Path]
 
 
 class Load(NamedTuple):
@@ -200,6 +202,18 @@ def new_location(place: Cluster | Path, template: str = "template1") -> Iterator
     sql(place.url, f"CREATE DATABASE {name} TEMPLATE {template}")
     yield place.url.removesuffix("postgres") + name
     sql(place.url, f"DROP DATABASE {name} WITH (FORCE)")
+
+
+def run_on_both_stores(options: measure.Options, parts: dict[str, Callable[[measure.Options, Places], None]]) -> None:
+    """Run the parts whose names match `--only`. A quick run uses only LMDB, as does a machine without PostgreSQL."""
+    with contextlib.ExitStack() as stack:
+        places: Places = {"LMDB": options.disk}
+        if not options.quick and measure.installed_version("psycopg") and programs():
+            places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
+        for name, part in parts.items():
+            if options.selects(name):
+                measure.progress(name)
+                part(options, places)
 
 
 def reached_through(url: str, location: str) -> str:

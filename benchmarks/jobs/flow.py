@@ -12,17 +12,16 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmarks import measure, servers
-from benchmarks.jobs.fleet import new_location
+from benchmarks import measure
+from benchmarks.jobs.fleet import Places, new_location, run_on_both_stores
 from journal import App
 from journal._format.job_index import LIMITS, SATURATED, TIMERS, WAITERS
 from journal._format.tables import SLOTS
 from journal.admin import Admin
-from tests.support.postgres import Cluster, programs
+from tests.support.postgres import Cluster
 
 RATE = 50
 SECOND = 10**9
-Places = dict[str, Cluster | Path]
 
 
 def _limited_app(location: str) -> tuple[App, Any, Any]:
@@ -153,11 +152,4 @@ def _idle(options: measure.Options, _: Places) -> None:
 
 def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
-    with contextlib.ExitStack() as stack:
-        places: Places = {"LMDB": options.disk}
-        if not options.quick and measure.installed_version("psycopg") and programs():
-            places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
-        for name, part in (("rate", _rate_limit), ("children", _children), ("idle", _idle)):
-            if options.selects(name):
-                measure.progress(name)
-                part(options, places)
+    run_on_both_stores(options, {"rate": _rate_limit, "children": _children, "idle": _idle})
