@@ -20,10 +20,12 @@ STATEMENT = {"balance": 500, "lines": [["open:bob", 100], ["rent", 400]]}
 def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path) -> None:
     port = free_port()
     command = [sys.executable, str(ROOT / "docs/examples/bank/run.py"), str(port), str(free_port())]
+    # uvicorn closes an idle connection after 5 seconds, which can coincide with the request after a rebuild.
+    headers = {"Connection": "close"}
     with (
         subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process,
         httpx.Client(
-            base_url=f"http://127.0.0.1:{port}", transport=httpx.HTTPTransport(retries=8), timeout=60
+            base_url=f"http://127.0.0.1:{port}", transport=httpx.HTTPTransport(retries=8), headers=headers, timeout=60
         ) as client,
     ):
         try:

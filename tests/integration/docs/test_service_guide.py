@@ -38,10 +38,14 @@ def python(*arguments: str, pass_fds: tuple[int, ...] = ()) -> Iterator[subproce
 
 @contextlib.contextmanager
 def serve(api: str = "feed:api") -> Iterator[tuple[subprocess.Popen[str], httpx.Client]]:
+    # uvicorn closes an idle connection after 5 seconds, which can coincide with the request after a rebuild.
+    headers = {"Connection": "close"}
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         python("-m", "uvicorn", api, "--fd", str(listener.fileno()), pass_fds=(listener.fileno(),)) as server,
-        httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=WAIT_SECONDS) as client,
+        httpx.Client(
+            base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", headers=headers, timeout=WAIT_SECONDS
+        ) as client,
     ):
         yield server, client
 
