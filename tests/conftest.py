@@ -53,6 +53,12 @@ def disk_path() -> Iterator[Path]:
         yield Path(directory).resolve()
 
 
+@pytest.fixture
+def long_reply_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a wait with a short timeout finish its queries. By default, PostgreSQL gets only one more second."""
+    monkeypatch.setattr("journal._core.requests._REPLY_SECONDS", 60)
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="Run all tests, including the slow and the nightly ones.")
 

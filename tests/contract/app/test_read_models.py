@@ -69,6 +69,7 @@ def test_recover_and_workers_apply_each_event_once(shop: Shop) -> None:
     assert shop.rows() == [1, 2, 3, 4]
 
 
+@pytest.mark.usefixtures("long_reply_timeout")
 def test_worker_leaves_out_a_read_model_that_is_not_listed(shop: Shop) -> None:
     sales = shop.deploy()
     with shop.app.worker(handlers=[]), pytest.raises(TimeoutError, match="check that a worker"):
@@ -85,6 +86,7 @@ def test_recover_runs_jobs_although_a_read_model_fails(shop: Shop) -> None:
     assert (job.result(), shop.rows()) == (7, [])
 
 
+@pytest.mark.usefixtures("long_reply_timeout")
 def test_failure_is_reported_at_its_event(shop: Shop) -> None:
     sales = shop.deploy(lambda db, event: (insert(db, event), 1 / event.operation), retry=Retry(initial=0.01))
     errors: list[BaseException] = []

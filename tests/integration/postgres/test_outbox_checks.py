@@ -82,6 +82,7 @@ def test_idle_service_takes_held_events_in_order(
 
 
 @pytest.mark.parametrize("checks", [{}, {"validate": lambda _event, _state: None}], ids=["none", "another"])
+@pytest.mark.usefixtures("long_reply_timeout")
 def test_removed_check_needs_an_operator_until_it_is_replaced(
     postgres_url: str, postgres_server: str, checks: dict[str, Any]
 ) -> None:
