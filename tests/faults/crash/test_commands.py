@@ -92,9 +92,11 @@ def race(processes: Processes, location: str, answers: Path) -> list[Request]:
         rng.shuffle(workers)
         retries = requests[-WORKERS - 1 :]
         shared = new_request()
-        crash_at = round_number % 3  # at a random time, before the first commit, or after it
+        crash_at = (round_number + 2) % 3  # 0 is at a random time, 1 before the first commit, and 2 after it.
         for index, worker in enumerate(workers):
             batch = [*rng.sample([shared, new_request()], 2), *retries[index::WORKERS]]
+            if round_number == 0 and worker is not workers[-1]:
+                batch = []  # The first victim has no competitor, so its commit succeeds and its response is lost.
             worker.send((round_number, batch, crash_at if worker is workers[-1] else 0))
         victim = workers.pop()
         if crash_at:
