@@ -14,8 +14,8 @@ from tests.support import stock
 
 ORDERS: Final = "orders"
 REACTIONS: Final = ("purchase", "thanks")
-LOCK_SECONDS: Final = 30
-"""Outlasts the faults of a worker that holds the lock of the read model's database."""
+LOCK_SECONDS: Final = 120
+"""A worker can hold the read model's lock during several faults in a row, and the client's rebuild does not retry."""
 
 
 @dataclass
