@@ -6,7 +6,7 @@ import pytest
 
 from tests.faults.bank.campaign import Bank, run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def test_bank_survives_kills_freezes_rebuilds_and_deployments_on_lmdb(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from tests.support.threads import wait_until
 with contextlib.suppress(ImportError):
     import_postgres("store")  # The fork server imports this module, which saves each worker the import of psycopg.
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 SKIPS = 200
 STEPS = ("book", "mail", "ship")
