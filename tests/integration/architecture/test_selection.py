@@ -63,7 +63,7 @@ def test_arguments_select_tests(tmp_path: Path, arguments: list[str], expected: 
 
 def collect(*arguments: str) -> list[str]:
     """Return the IDs of this project's tests that `arguments` select."""
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-pno:cacheprovider", *arguments]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", "-pno:cacheprovider", *arguments]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return [line for line in done.stdout.splitlines() if line.startswith("tests/") and "::" in line]
