@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -11,10 +12,36 @@ import pytest
 import journal
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
+from tests.support.async_adapter import Loop
 from tests.support.cli import run
 from tests.support.postgres import connect
 
 pytestmark = pytest.mark.postgres
+
+OpenService = Callable[..., contextlib.AbstractContextManager[journal.Journal]]
+
+
+@pytest.fixture(params=["open", "open_async", "App.journal", "App.journal_async"])
+def open_service(request: pytest.FixtureRequest, postgres_url: str) -> Iterator[OpenService]:
+    """Return a function that opens the journal in one of the ways that a service can."""
+    loop = Loop()
+
+    @contextlib.contextmanager
+    def opened(**checks: Any) -> Iterator[journal.Journal]:
+        if request.param == "open":
+            with journal.open(postgres_url, **checks) as j:
+                yield j
+        elif request.param == "open_async":
+            with loop.run(lambda: journal.open_async(postgres_url, **checks)).sync as j:
+                yield j
+        else:
+            with contextlib.closing(journal.App(postgres_url, **checks)) as app:
+                if request.param == "App.journal_async":
+                    loop.run(app.journal_async.head)  # The first use opens the journal.
+                yield app.journal
+
+    yield opened
+    loop.close()
 
 
 def no_debt(_actor: str, amount: int, _state: None) -> bool:
@@ -27,9 +54,23 @@ def enqueue(j: journal.Journal, server: str, *amounts: int) -> None:
             j.enqueue(connection, "ann", amount, op_id=str(amount), metadata={"via": "web"})
 
 
+def test_event_that_validate_refuses_is_not_admitted_by_another_handle(
+    open_service: OpenService, postgres_url: str, postgres_server: str
+) -> None:
+    def refuse(_amount: int, _state: None) -> None:
+        raise ValueError("the shop is closed")
+
+    with open_service(validate=refuse), journal.open(postgres_url) as script:
+        enqueue(script, postgres_server, 1)
+        script.recover(intents=lambda _: [])
+        assert list(script.read()) == []
+
+
 @pytest.mark.parametrize("way", ["wait", "follow", "recover", "consume", "project"])
 @pytest.mark.parametrize("api", ["sync", "async"])
-def test_reader_leaves_events_to_the_service(postgres_url: str, postgres_server: str, way: str, api: str) -> None:
+def test_reader_leaves_events_to_the_service(
+    open_service: OpenService, postgres_url: str, postgres_server: str, way: str, api: str
+) -> None:
     done = [0]
     read: Any = {
         "wait": lambda j: j.wait(0),
@@ -41,7 +82,7 @@ def test_reader_leaves_events_to_the_service(postgres_url: str, postgres_server:
         ),
     }[way]
     is_endless = way in ("consume", "project")
-    with journal.open(postgres_url, authorize=no_debt) as service:
+    with open_service(authorize=no_debt) as service:
         position = service.append("ann", 0, op_id="0").position
         enqueue(service, postgres_server, 1, -9, 2)
 
@@ -64,17 +105,17 @@ def test_reader_leaves_events_to_the_service(postgres_url: str, postgres_server:
     with journal.open(postgres_url) as reader:
         assert Admin(reader).status().unchecked == 3
         enqueue(reader, postgres_server, 3)
-    with journal.open(postgres_url, authorize=no_debt) as service:
+    with open_service(authorize=no_debt) as service:
         service.recover(intents=lambda _: [])
         assert [each.operation for each in service.read()] == [0, 1, 2, 3]
         assert [(each.operation, each.metadata) for each in service.outbox() if each.reason] == [(-9, {"via": "web"})]
 
 
 def test_idle_service_takes_held_events_in_order(
-    postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
+    open_service: OpenService, postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._storage.postgres.owners.HEARTBEAT_SECONDS", 0.05)
-    with journal.open(postgres_url) as reader, journal.open(postgres_url, authorize=no_debt):
+    with journal.open(postgres_url) as reader, open_service(authorize=no_debt):
         events = reader.follow(after=0)
         for amounts in (range(300), range(300, 310)):
             enqueue(reader, postgres_server, -amounts.stop, *amounts)
@@ -84,10 +125,11 @@ def test_idle_service_takes_held_events_in_order(
 @pytest.mark.parametrize("checks", [{}, {"validate": lambda _event, _state: None}], ids=["none", "another"])
 @pytest.mark.usefixtures("long_reply_timeout")
 def test_removed_check_needs_an_operator_until_it_is_replaced(
-    postgres_url: str, postgres_server: str, checks: dict[str, Any]
+    open_service: OpenService, postgres_url: str, postgres_server: str, checks: dict[str, Any]
 ) -> None:
     now = time.time_ns()
-    journal.open(postgres_url, authorize=no_debt).close()
+    with open_service(authorize=no_debt):
+        pass
     with journal.open(postgres_url, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
         assert j.wait(0, 0) == 0
@@ -107,8 +149,10 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert not Admin(j).status().needs_operator
 
 
-def test_only_the_job_of_a_public_stream_waits_for_the_checks(postgres_url: str, postgres_server: str) -> None:
-    with journal.open(postgres_url, authorize=no_debt) as service:
+def test_only_the_job_of_a_public_stream_waits_for_the_checks(
+    open_service: OpenService, postgres_url: str, postgres_server: str
+) -> None:
+    with open_service(authorize=no_debt) as service:
         enqueue(service, postgres_server, -1)
     with contextlib.closing(journal.App(postgres_url, wait_timeout=2)) as app:
 
