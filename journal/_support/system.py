@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import os
 import sys
-from collections.abc import Iterator
 from typing import Any, Final
 
 if sys.platform == "win32":
@@ -45,14 +43,18 @@ COMMIT_NEEDS_FLUSH: Final[bool] = sys.platform == "win32"
 """Whether LMDB ends a commit with a write-through request, which can remain in a drive's cache."""
 
 
-@contextlib.contextmanager
-def ignore_system_errors() -> Iterator[None]:
-    """Suppress failed system calls, but not an `OSError` such as `TimeoutError()` from a signal handler."""
-    try:
-        yield
-    except OSError as error:
-        if error.errno is None:
-            raise
+class ignore_system_errors:  # noqa: N801 - used like contextlib.suppress
+    """Suppress failed system calls, but not an `OSError` such as `TimeoutError()` from a signal handler.
+
+    This is not a generator, because in Python 3.12 and 3.13 a generator that suppresses an exception leaves a
+    reference cycle. That would keep the callers' objects, such as a dropped store, alive until a garbage collection.
+    """
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        return isinstance(error, OSError) and error.errno is not None
 
 
 def errno_of(code: int) -> int:
