@@ -39,9 +39,7 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run ${{ matrix.part }}
 
   tests:
@@ -56,9 +54,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0  # The tests of the migration run the previous release.
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run ${{ matrix.part }}
         env:
           POSTGRES_VERSION: ${{ matrix.postgres }}

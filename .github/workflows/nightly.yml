@@ -17,6 +17,8 @@ jobs:
           - { part: other-tests, postgres: 15 }
           - { part: other-tests, postgres: 18 }
           - { part: coverage, postgres: 18 }
+          - { part: versions }
+          - { part: lowest }
           - { part: benchmarks }
           - { part: workflows }
     runs-on: ubuntu-latest
@@ -25,9 +27,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0  # The tests of the migration run the previous release.
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run ${{ matrix.part }}
         env:
