@@ -15,9 +15,13 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.4": "0c14cebe5182290bcd17e3885f51d76e46e96c34", "0.5": "3a1c79ace20f07eef6f5961ad5b26c8574a8a3d5"}
-"""The commit of each release whose journals can be migrated."""
+COMMITS = {
+    "0.4": "0c14cebe5182290bcd17e3885f51d76e46e96c34",
+    "0.5": "3a1c79ace20f07eef6f5961ad5b26c8574a8a3d5",
+    "0.6": "d6c099a7b451ce5125885c2e4d0669d4ae415444",
+}
 FORMATS = {"0.4": 5, "0.5": 6}
+"""The format of each release whose journals need a migration."""
 
 _MAIN = """
 import json, sys, journal
@@ -30,6 +34,9 @@ for line in sys.stdin:
     else:
         print("null", _result, sep="\\n", flush=True)
 """
+_LIBRARY_FILES = """
+[module.__file__ for name, module in sys.modules.copy().items() if name.partition(".")[0] in ("journal", "recovery")]
+"""
 
 
 class OtherVersionError(Exception):
@@ -40,6 +47,7 @@ class OtherVersion:
     """A process that imports `journal` from a directory, and runs the code that it is sent."""
 
     def __init__(self, source: Path) -> None:
+        self._source = source.resolve()
         self.process = subprocess.Popen(
             [sys.executable, "-c", _MAIN],
             cwd=source,
@@ -67,6 +75,12 @@ class OtherVersion:
             raise OtherVersionError(error)
         return json.loads(self.process.stdout.readline())
 
+    def check_imports(self) -> None:
+        """Check that no module of the library has come from another directory, such as an editable install."""
+        files = self.evaluate(_LIBRARY_FILES)
+        foreign = [file for file in files if not Path(file).resolve().is_relative_to(self._source)]
+        assert not foreign, f"imported from outside {self._source}: {foreign}"
+
     def close(self) -> None:
         self.process.kill()
         self.process.communicate()
@@ -74,14 +88,14 @@ class OtherVersion:
 
 @pytest.fixture(scope="session")
 def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Return a function that returns a directory with the packages and examples of a release, such as "0.5".
+    """Return a function that returns a directory with the packages, examples and tests of a release, such as "0.5".
 
     Mark the test with `needs("git history")`.
     """
 
     @functools.cache
     def extract(release: str) -> Path:
-        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples"]
+        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples", "tests"]
         try:
             archive = subprocess.check_output(command, cwd=ROOT)
         except (FileNotFoundError, subprocess.CalledProcessError):
@@ -100,9 +114,9 @@ def start_release(release_source: Callable[[str], Path]) -> Iterator[Callable[[s
         yield lambda release: stack.enter_context(contextlib.closing(OtherVersion(release_source(release))))
 
 
-@pytest.fixture(params=list(COMMITS))
+@pytest.fixture(params=list(FORMATS))
 def old_release(request: pytest.FixtureRequest) -> str:
-    """Return each release. To test only one, parametrize the test with this name."""
+    """Return each release that needs a migration. To test only one, parametrize the test with this name."""
     return str(request.param)
 
 

@@ -1,0 +1,103 @@
+"""This version stores data, and a running 0.6 reads, verifies and backs it up. README.md shows how to add a test."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal._format.records import KINDS, StepRecord
+from journal._format.tables import CURSORS
+from journal._store import encode
+from tests.integration.releases.beside import Version06
+from tests.support import rows
+from tests.support.migration import ROOT, OtherVersion, OtherVersionError
+
+pytestmark = pytest.mark.needs("git history")
+
+
+@pytest.fixture
+def old(release_source: Callable[[str], Path], new_journal_location: Callable[[], str]) -> Iterator[Version06]:
+    with closing(Version06(release_source("0.6"), new_journal_location)) as process:
+        yield process
+
+
+def test_0_6_reads_a_saved_cursor(old: Version06) -> None:
+    with journal.open(old.location) as j:
+        position = j.append("orders", "book", op_id="1").position
+        j.save_cursor("report", position)
+
+    assert old.evaluate("j.cursor('report')") == position
+    restored = old.check_journal()
+
+    with journal.open(restored) as j:
+        assert j.cursor("report") == position
+
+
+def test_0_6_finishes_a_waiting_job_without_repeating_its_effect(old: Version06) -> None:
+    with closing(journal.App(old.location)) as app:
+
+        @app.effect
+        def charge(order: str) -> str:
+            return f"{order} charged by this version"
+
+        @app.handler
+        def fulfil(order: str) -> list[str]:
+            return [charge(order), app.wait_for("approval")]
+
+        job = fulfil.submit("book", id="1")
+        app.recover()
+        job.deliver("approval", "yes")
+
+        old.check_journal()
+        old.run("""
+j.close()
+app = journal.App(location)
+
+@app.effect
+def charge(order: str) -> str:
+    return f"{order} charged by 0.6"
+
+@app.handler
+def fulfil(order: str) -> list[str]:
+    return [charge(order), app.wait_for("approval")]
+
+app.recover()
+j = app.journal
+""")
+        assert job.result(60) == ["book charged by this version", "yes"]
+
+    old.check_journal()
+
+
+# The remaining tests show that the checks can fail.
+
+
+def test_record_of_a_new_type_fails_the_check(old: Version06, monkeypatch: pytest.MonkeyPatch) -> None:
+    class NewRecord(StepRecord, frozen=True, tag=99):
+        pass
+
+    monkeypatch.setitem(KINDS, NewRecord, KINDS[StepRecord])
+    with journal.open(old.location) as j:
+        rows.commit(j, records=[NewRecord(key=b'"quote"', at=1, value=b"1")])
+
+    with pytest.raises(OtherVersionError, match=r"0\.6 cannot read .*99"):
+        old.check_journal()
+
+
+def test_row_with_a_new_layout_fails_the_check(old: Version06) -> None:
+    with journal.open(old.location) as j:
+        rows.commit(j, rows=[(CURSORS + b"report", encode({"cursor": 0}))])
+
+    with pytest.raises(OtherVersionError, match=r"cursors.*cannot be decoded"):
+        old.check_journal()
+
+
+def test_module_from_this_checkout_fails_the_check(start_release: Callable[[str], OtherVersion]) -> None:
+    process = start_release("0.6")
+    process.run(f"journal.__path__.insert(0, {str(ROOT / 'journal')!r})")
+    process.run("import journal.contrib")
+
+    with pytest.raises(AssertionError, match=r"imported from outside .*contrib"):
+        process.check_imports()
