@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import logging
 import uuid
 from collections.abc import Callable, Iterator
 from datetime import timedelta
@@ -11,61 +10,16 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-import msgspec
 import pytest
 
 import journal
-from journal import Accepted, App, Intent, NotPerformed, Uncertain
+from journal import Accepted, Intent, NotPerformed, Uncertain
 from journal._core.effects import lost
 from journal.admin import Admin
-from journal.testing import ManualClock
+from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall, wait_until
 
 WEEK = 7 * 86_400
-
-
-class Placed(msgspec.Struct, tag=True):
-    pass
-
-
-class Shop:
-    """An app that writes a log file, and can lose its latest work."""
-
-    def __init__(self, folder: Path, stack: contextlib.ExitStack, targets: list[Any]) -> None:
-        self.logs = [folder / "old.log"]
-        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
-        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
-        self.clock = ManualClock()
-        self.app = App(folder / "live", operation=Placed, grace=0, logger=logger, clock=self.clock)
-        stack.callback(self.app.close)
-        self.j = self.app.journal
-        self.sent: list[str] = []
-        self._backup, self._stack, self._targets = folder / "backup", stack, targets
-
-    def send(self, what: str = "mail") -> str:
-        self.sent.append(what)
-        return what
-
-    def find(self, _: object) -> str | None:
-        return "mail" if "mail" in self.sent else None
-
-    def lose(self, work: Callable[[], object] = lambda: None) -> None:
-        self.j.append("orders", Placed(), op_id="saved")
-        self.j.backup(self._backup)
-        work()
-        self.restore()
-
-    def restore(self) -> None:
-        self.clock.advance(60)
-        target = self.location = self._targets.pop(0)
-        journal.restore(self._backup, target, clock=self.clock)
-        self._stack.enter_context(self.app.override(target))
-
-    def doubt(self, key: str = "k") -> tuple[str | None, Any]:
-        record = self.j.record(key)
-        assert record is not None
-        assert record.phase == "uncertain"
-        return record.reason, record.proof
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
@@ -73,10 +27,6 @@ def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
     target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "first"
     with contextlib.ExitStack() as stack:
         yield Shop(tmp_path, stack, [target, tmp_path / "second"])
-
-
-def refuse(*_: object) -> None:
-    raise NotPerformed("no")
 
 
 def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(shop: Shop) -> None:
@@ -329,19 +279,12 @@ def test_logged_doubt_keeps_the_window_closed_at_the_next_restore(shop: Shop) ->
     shop.j.confirm_restored(logs=shop.logs)
     shop.logs[0].write_text("")
     shop.j.append("orders", Placed(), op_id="later")
-    shop._backup = shop._backup.with_name("newer")
-    shop.j.backup(shop._backup)
+    shop.back_up()
     attempt(shop, shop.send, window=30)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
     attempt(shop, shop.send, window=90)
     assert shop.doubt() == ("result-lost", None)
-
-
-def deny(shop: Shop) -> None:
-    record = shop.j.record("k")
-    assert record is not None
-    shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
 
 
 def test_repeated_decision_of_an_operator_does_not_repeat_a_logged_effect(shop: Shop) -> None:
@@ -467,10 +410,6 @@ def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
     assert (shop.sent, review.call_count) == (["mail"], 1)
 
 
-def clear(shop: Shop) -> None:
-    shop.j.clear_effect("k", reason="send it again")
-
-
 @pytest.mark.parametrize("decide, is_row_saved", [(deny, False), (deny, True), (clear, False)])
 def test_logged_decision_of_an_operator_overrules_a_logged_success(
     shop: Shop, decide: Callable[[Shop], None], is_row_saved: bool
@@ -478,8 +417,7 @@ def test_logged_decision_of_an_operator_overrules_a_logged_success(
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.j.confirm_restored(logs=shop.logs)
     if is_row_saved:
-        shop._backup = shop._backup.with_name("newer")
-        shop.j.backup(shop._backup)
+        shop.back_up()
     shop.j.effect("k", run=shop.send)
     decide(shop)
     shop.restore()

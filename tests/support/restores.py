@@ -1,0 +1,83 @@
+"""An app that loses work in a restore, and an operator's decisions about its effect `k`."""
+
+import contextlib
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+import journal
+from journal import App, NotPerformed
+from journal.testing import ManualClock
+
+
+class Placed(msgspec.Struct, tag=True):
+    pass
+
+
+class Shop:
+    """An app that writes a log file, and can lose its latest work."""
+
+    def __init__(self, folder: Path, stack: contextlib.ExitStack, targets: list[Any]) -> None:
+        self.logs = [folder / "old.log"]
+        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
+        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
+        self.clock = ManualClock()
+        self.app = App(folder / "live", operation=Placed, grace=0, logger=logger, clock=self.clock)
+        stack.callback(self.app.close)
+        self.j = self.app.journal
+        self.sent: list[str] = []
+        self._backup, self._stack, self._targets = folder / "backup", stack, targets
+
+    def send(self, what: str = "mail") -> str:
+        self.sent.append(what)
+        return what
+
+    def find(self, _: object) -> str | None:
+        return "mail" if "mail" in self.sent else None
+
+    def lose(self, work: Callable[[], object] = lambda: None) -> None:
+        self.j.append("orders", Placed(), op_id="saved")
+        self.j.backup(self._backup)
+        work()
+        self.restore()
+
+    def back_up(self) -> None:
+        """Make a new backup, which the next restore uses."""
+        self._backup = self._backup.with_name(f"{self._backup.name}-newer")
+        self.j.backup(self._backup)
+
+    def rotate_log(self, name: str) -> Path:
+        """Move the lines that were logged so far to another file, and return its path."""
+        rotated = self.logs[0].with_name(name)
+        rotated.write_text(self.logs[0].read_text())
+        self.logs[0].write_text("")
+        return rotated
+
+    def restore(self) -> None:
+        self.clock.advance(60)
+        target = self.location = self._targets.pop(0)
+        journal.restore(self._backup, target, clock=self.clock)
+        self._stack.enter_context(self.app.override(target))
+
+    def doubt(self, key: str = "k") -> tuple[str | None, Any]:
+        record = self.j.record(key)
+        assert record is not None
+        assert record.phase == "uncertain"
+        return record.reason, record.proof
+
+
+def refuse(*_: object) -> None:
+    raise NotPerformed("no")
+
+
+def deny(shop: Shop) -> None:
+    record = shop.j.record("k")
+    assert record is not None
+    shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
+
+
+def clear(shop: Shop) -> None:
+    shop.j.clear_effect("k", reason="send it again")
