@@ -1,0 +1,539 @@
+"""What a restored journal concludes from an effect's history, over several restores and readings of the logs.
+
+The store takes no part in these decisions, so the tests use only LMDB. `test_restores.py` runs on both stores.
+"""
+
+import contextlib
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Accepted, Intent, Uncertain
+from journal.admin import Admin
+from tests.support.restores import Placed, Shop, clear, deny, refuse
+
+Action = Callable[[Shop], None]
+
+# The files to pass to each confirmation, if the logs are in two files.
+READINGS = {
+    "together": [["older", "newer"]],
+    "older-first": [["older"], ["newer"]],
+    "newer-first": [["newer"], ["older"]],
+    "older-again": [["older"], ["newer"], ["older"], ["older"]],
+}
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    with contextlib.ExitStack() as stack:
+        yield Shop(tmp_path, stack, [tmp_path / "first", tmp_path / "second"])
+
+
+def call(shop: Shop, run: Callable[[], object], **options: Any) -> None:
+    """Call the effect `k` for a new event."""
+    cursor = shop.j.head()
+    shop.j.append("orders", Placed(), op_id=f"after-{int(cursor)}")
+    intent = Intent("k", run=run, **(options or {"idempotent": False}))
+    shop.j.recover(cursor, intents=lambda _: [intent])
+
+
+def send(shop: Shop, **options: Any) -> None:
+    call(shop, shop.send, **options)
+
+
+def time_out(shop: Shop, **options: Any) -> None:
+    def send_without_reply() -> None:
+        shop.send()
+        raise TimeoutError
+
+    call(shop, send_without_reply, **options)
+
+
+def be_refused(shop: Shop, **options: Any) -> None:
+    call(shop, refuse, **options)
+
+
+def look_up(shop: Shop, *, idempotent: bool = False) -> None:
+    send(shop, idempotent=idempotent, reconcile=lambda _: "found")
+
+
+def become_uncertain(shop: Shop) -> None:
+    assert shop.j.effect("k", run=shop.send) == Uncertain()
+
+
+def perform(shop: Shop, actions: list[Action]) -> None:
+    for action in actions:
+        action(shop)
+
+
+def outcome(shop: Shop) -> Any:
+    """Return the result of `k`, or the reason for which it is uncertain."""
+    record = shop.j.record("k")
+    assert record is not None
+    return record.proof if record.phase == "accepted" else shop.doubt()[0]
+
+
+def lost_effects(shop: Shop) -> int:
+    return Admin(shop.j).status().lost_effects
+
+
+def read_logs(shop: Shop, readings: str) -> None:
+    for names in READINGS[readings]:
+        shop.j.confirm_restored(logs=[shop.logs[0].with_name(name) for name in names])
+
+
+def name_actions(value: object) -> str | None:
+    return "+".join(action.__name__ for action in value) if isinstance(value, list) else None
+
+
+# One restore
+
+
+@pytest.mark.parametrize(
+    "lost, redo, expected",
+    [
+        ([time_out], send, "attempt-lost"),
+        ([time_out], look_up, "found"),
+        ([time_out, become_uncertain], look_up, "found"),
+        ([time_out, become_uncertain, deny], look_up, "found-after-restore"),
+    ],
+    ids=name_actions,
+)
+def test_logged_attempt_without_an_outcome_is_not_repeated(
+    shop: Shop, lost: list[Action], redo: Action, expected: str
+) -> None:
+    shop.lose(lambda: perform(shop, lost))
+    shop.j.confirm_restored(logs=shop.logs)
+    redo(shop)
+    assert (shop.sent, outcome(shop)) == (["mail"], expected)
+
+
+def test_reason_of_an_operator_is_not_read_as_a_logged_outcome(shop: Shop) -> None:
+    def give_up() -> None:
+        time_out(shop)
+        for reason in ("not-performed", "arguments-changed"):
+            record = shop.j.record("k")
+            assert record is not None
+            shop.j.resolve("k", Uncertain(), expected_position=record.position, reason=reason)
+
+    shop.lose(give_up)
+    shop.j.confirm_restored(logs=shop.logs)
+    look_up(shop)
+    assert outcome(shop) == "found"
+
+
+@pytest.mark.parametrize(
+    "event, reason, redo, expected",
+    [
+        ("effect_reported_late", "accepted", send, "result-lost"),
+        ("effect_reported_late", "failed", send, "attempt-lost"),
+        ("effect_failed", "not-started", look_up, "found-after-restore"),
+    ],
+)
+def test_logged_outcome_of_a_disconnected_process_counts(
+    shop: Shop, event: str, reason: str, redo: Action, expected: str
+) -> None:
+    shop.lose(lambda: be_refused(shop))
+    # These lines need an outage of a server, so make them from the line of the refusal.
+    (log,) = shop.logs
+    log.write_text(log.read_text().replace("effect_failed", event).replace("not-performed", reason))
+    shop.j.confirm_restored(logs=[log])
+    redo(shop)
+    assert outcome(shop) == expected
+
+
+def test_logged_idempotent_attempt_is_looked_up_when_new_effects_are_not(shop: Shop) -> None:
+    shop.lose(lambda: time_out(shop, idempotent=True))
+    shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
+    look_up(shop, idempotent=True)
+    assert (shop.sent, outcome(shop)) == (["mail"], "found")
+
+
+def test_idempotent_effect_that_was_refused_in_the_backup_is_retried_without_a_lookup(shop: Shop) -> None:
+    be_refused(shop, idempotent=True)
+    shop.lose()
+    shop.j.confirm_restored()
+    look_up(shop, idempotent=True)
+    assert outcome(shop) == "mail"
+
+
+def test_refusal_is_retried_after_a_lookup_has_ruled_out_the_logged_attempt(shop: Shop) -> None:
+    shop.lose(lambda: time_out(shop, idempotency_window=30))
+    shop.j.confirm_restored(logs=shop.logs)
+    be_refused(shop, idempotency_window=30, reconcile=refuse)
+    send(shop, idempotency_window=30)
+    assert outcome(shop) == "mail"
+
+
+def test_refused_repeat_may_have_happened_if_the_backup_is_empty(shop: Shop) -> None:
+    shop.back_up()
+    send(shop, idempotent=True)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    be_refused(shop, idempotent=True)
+    detail = Admin(shop.j).effect("k")
+    assert detail is not None
+    assert detail.may_have_happened
+
+
+def test_cleared_effect_waits_for_the_confirmation_and_then_runs_without_a_lookup(shop: Shop) -> None:
+    send(shop)
+    shop.lose()
+    clear(shop)
+    with pytest.raises(journal.EffectUnresolvedError) as raised:
+        shop.j.effect("k", run=shop.send)
+    assert raised.value.reason == "restored"
+    shop.j.confirm_restored()
+    look_up(shop)
+    assert shop.sent == ["mail", "mail"]
+
+
+def test_denying_the_attempt_in_the_backup_does_not_rule_out_a_lost_one(shop: Shop) -> None:
+    call(shop, lambda: 1 / 0)
+    become_uncertain(shop)
+    shop.lose(lambda: perform(shop, [deny, send]))
+    shop.j.confirm_restored()
+    deny(shop)
+    look_up(shop)
+    assert shop.sent == ["mail"]
+
+
+def test_held_effect_reports_the_restore_rather_than_its_grace_period(shop: Shop) -> None:
+    shop.lose()
+    with pytest.raises(journal.EffectUnresolvedError) as raised:
+        shop.j.effect("k", run=shop.send, reconcile=shop.find, grace=60)
+    assert raised.value.reason == "restored"
+
+
+def test_job_redoes_two_logged_calls_of_one_function(shop: Shop) -> None:
+    pay = shop.app.effect(name="pay", idempotent=True)(shop.send)
+    checkout: Any = shop.app.handler(name="checkout")(lambda _: [pay("deposit"), pay("rest")])
+    checkout.submit(Placed(), id="7")
+    shop.lose(shop.app.recover)
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.app.recover()
+    assert [job.status for job in shop.app.jobs()] == ["completed"]
+
+
+def test_logged_call_does_not_hold_the_call_of_another_job(shop: Shop) -> None:
+    pay = shop.app.effect(name="pay")(shop.send)
+    checkout: Any = shop.app.handler(name="checkout")(lambda _: pay("order"))
+
+    def check_out(order: str) -> None:
+        checkout.submit(Placed(), id=order)
+        shop.app.recover()
+
+    shop.lose(lambda: check_out("lost"))
+    shop.j.confirm_restored(logs=shop.logs)
+    check_out("new")
+    assert [job.status for job in shop.app.jobs()] == ["completed"]
+
+
+def test_logged_effect_without_a_lookup_does_not_wait_for_its_grace_period(shop: Shop) -> None:
+    shop.lose(lambda: send(shop))
+    shop.j.confirm_restored(logs=shop.logs)
+    assert shop.j.effect("k", run=shop.send, grace=60) == Uncertain()
+
+
+def test_clearing_an_effect_that_was_only_passed_does_not_rule_out_a_lost_attempt(shop: Shop) -> None:
+    intents = [Intent("k", run=shop.send, idempotent=False)]
+    shop.lose(lambda: send(shop))
+    shop.j.confirm_restored()
+    shop.j.recover(0, intents=lambda _: intents, on_unresolved="pass")
+    clear(shop)
+    look_up(shop)
+    assert shop.sent == ["mail"]
+
+
+def test_cursor_beyond_the_end_of_the_log_is_not_taken_for_a_lost_one(shop: Shop) -> None:
+    def check() -> None:
+        with pytest.raises(journal.errors.InvalidCursorError) as raised:
+            list(shop.j.read(after=shop.j.head() + 1))
+        assert raised.value.backup_head is None
+
+    shop.lose(check)
+    check()
+
+
+# Which effects count as lost
+
+
+@pytest.mark.parametrize("saved, lost", [([be_refused], []), ([send], [clear])], ids=name_actions)
+def test_effect_without_an_attempt_after_the_backup_is_not_lost(
+    shop: Shop, saved: list[Action], lost: list[Action]
+) -> None:
+    perform(shop, saved)
+    shop.lose(lambda: perform(shop, lost))
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 0
+
+
+def test_refusal_of_the_attempt_in_the_backup_is_not_a_lost_effect(shop: Shop) -> None:
+    def back_up_and_refuse() -> None:
+        shop.back_up()
+        refuse()
+
+    call(shop, back_up_and_refuse)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 0
+
+
+def test_open_effect_is_no_longer_lost_once_its_lookup_finds_it(shop: Shop) -> None:
+    call(shop, shop.back_up)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 1
+    look_up(shop)
+    assert lost_effects(shop) == 0
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 0
+
+
+@pytest.mark.parametrize("key", ["k", ("mail", 7)], ids=str)
+def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> None:
+    shop.lose(lambda: shop.j.effect(key, run=shop.send))
+    shop.j.confirm_restored(trust_lookups=True)
+    shop.j.effect(key, run=shop.send, reconcile=shop.find)
+    assert shop.j.prune_effects(settled_before=shop.clock() + 1) == 1
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 0
+
+
+@pytest.mark.parametrize(
+    "lost, redone",
+    [(send, [look_up]), (send, [look_up, clear, be_refused]), (be_refused, [send])],
+    ids=name_actions,
+)
+def test_later_logs_report_nothing_about_an_effect_that_happened_once(
+    shop: Shop, lost: Action, redone: list[Action]
+) -> None:
+    shop.lose(lambda: lost(shop))
+    shop.j.confirm_restored(trust_lookups=True)
+    perform(shop, redone)
+    shop.j.confirm_restored(logs=shop.logs)
+    assert (shop.sent, lost_effects(shop)) == (["mail"], 0)
+    assert "lost_effect_repeated" not in shop.logs[0].read_text()
+
+
+def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop) -> None:
+    shop.lose(lambda: send(shop, idempotent=True))
+    shop.j.confirm_restored()
+    send(shop, idempotent=True)
+    shop.j.confirm_restored(logs=shop.logs)
+    assert shop.sent == ["mail", "mail"]
+    assert "lost_effect_repeated" not in shop.logs[0].read_text()
+
+
+# Two restores, each of which takes 60 seconds
+
+
+@pytest.mark.parametrize("readings", ["together", "older-first", "newer-first"])
+def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, readings: str) -> None:
+    shop.lose(lambda: send(shop, idempotency_window=90))
+    shop.rotate_log("older")
+    shop.j.confirm_restored()
+    shop.j.append("orders", Placed(), op_id="later")
+    shop.back_up()
+    send(shop, idempotency_window=90)  # After 60 seconds, the provider ignores a duplicate.
+    shop.restore()
+    shop.rotate_log("newer")
+    read_logs(shop, readings)
+    send(shop, idempotency_window=90)  # After 120 seconds, it would not.
+    assert (len(shop.sent), outcome(shop)) == (2, "result-lost")
+
+
+@pytest.mark.parametrize("readings", ["older-first", "newer-first", "older-again"])
+@pytest.mark.parametrize(
+    "older, newer, expected",
+    [
+        (send, [be_refused], "found"),
+        (be_refused, [send], "found"),
+        (time_out, [be_refused], "found-after-restore"),
+        (send, [look_up, deny], "found-after-restore"),
+    ],
+    ids=name_actions,
+)
+def test_order_of_reading_the_logs_does_not_decide_whether_a_found_result_is_accepted(
+    shop: Shop, older: Action, newer: list[Action], expected: str, readings: str
+) -> None:
+    shop.lose(lambda: older(shop))
+    shop.rotate_log("older")
+    shop.j.confirm_restored()
+    perform(shop, newer)
+    shop.restore()
+    shop.rotate_log("newer")
+    read_logs(shop, readings)
+    look_up(shop)
+    assert outcome(shop) == expected
+
+
+@pytest.mark.parametrize("lost, doubt", [(send, "result-lost"), (time_out, "attempt-lost")])
+def test_logged_doubt_prevents_a_repeat_without_the_logs_that_caused_it(
+    shop: Shop, lost: Callable[..., None], doubt: str
+) -> None:
+    shop.lose(lambda: lost(shop, idempotency_window=90))
+    shop.clock.advance(60)
+    shop.j.append("orders", Placed(), op_id="later")
+    shop.back_up()  # A window that started now would still be open after the next restore.
+    shop.j.confirm_restored(logs=[shop.rotate_log("older")])
+    send(shop, idempotency_window=90)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    send(shop, idempotency_window=90)
+    assert (shop.sent, outcome(shop)) == (["mail"], doubt)
+
+
+def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(shop: Shop) -> None:
+    shop.lose(lambda: time_out(shop))
+    shop.j.confirm_restored(logs=shop.logs)
+    become_uncertain(shop)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    look_up(shop)
+    assert outcome(shop) == "found"
+
+
+def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window(shop: Shop) -> None:
+    shop.lose()
+    shop.j.confirm_restored()
+    send(shop, idempotency_window=600, reconcile=lambda _: "another mail")
+    assert outcome(shop) == "found-after-restore"
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    send(shop, idempotency_window=600)
+    assert outcome(shop) == "mail"
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_call_with_changed_arguments_is_held_again_after_the_next_restore(shop: Shop, is_accepted: bool) -> None:
+    app = shop.app
+    reference = "first"
+    pay = app.effect(name="pay", idempotent=True)(shop.send)
+    checkout: Any = app.handler(name="checkout")(lambda _: pay(reference))
+    checkout.submit(Placed(), id="7")
+    shop.lose(app.recover)
+    shop.j.confirm_restored(logs=shop.logs)
+    reference = "second"
+    app.recover()
+    if is_accepted:
+        (held,) = shop.j.effects()
+        shop.j.resolve(held.key, Accepted("first"), expected_position=held.position, reason="already paid")
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    app.recover()
+    assert (shop.sent, [job.status for job in app.jobs()]) == (["first"], ["parked"])
+
+
+# The confirmation
+
+
+def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> None:
+    shop.lose()
+    shop.j.confirm_restored()
+    cursor = shop.j.head()
+    shop.j.append("orders", Placed(), op_id="new")
+    shop.j.confirm_restored(look_up_for=0)
+    intent = Intent("k", run=shop.send, reconcile=lambda _: "another mail")
+    shop.j.recover(cursor, intents=lambda _: [intent])
+    assert shop.sent == ["mail"]
+
+
+def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
+    def look_up_until(seconds: int) -> int | None:
+        shop.j.confirm_restored(look_up_for=seconds)
+        restored = shop.j.restored()
+        assert restored is not None
+        return restored.look_up_until
+
+    shop.lose()
+    assert look_up_until(60) == shop.clock() + 60 * 10**9
+    assert look_up_until(0) is None
+
+
+def test_restore_can_be_confirmed_with_a_clock_at_zero(shop: Shop, tmp_path: Path) -> None:
+    shop.j.backup(tmp_path / "copy")
+    with journal.open(tmp_path / "copy", clock=lambda: 0) as j:
+        j.confirm_restored()
+        assert j.effect("k", run=shop.send) == Accepted("mail", "run")
+
+
+def test_confirming_again_needs_no_write(shop: Shop) -> None:
+    shop.lose()
+    shop.j.confirm_restored()
+    shop.app.close()
+    with journal.open(shop.location, readonly=True) as j:
+        assert not Admin(j).confirm_restored(actor="ann", reason="to be sure")
+
+
+# Log files
+
+
+def test_empty_log_file_is_accepted_beside_another(shop: Shop) -> None:
+    shop.lose(lambda: send(shop))
+    shop.j.confirm_restored(logs=[shop.rotate_log("older"), shop.rotate_log("empty")])
+    assert lost_effects(shop) == 1
+
+
+def test_logs_with_only_the_warning_of_a_failed_job_confirm_nothing(shop: Shop) -> None:
+    divide: Any = shop.app.handler(name="divide")(lambda _: 1 / 0)
+    divide.submit(Placed(), id="1")
+    shop.lose(shop.app.recover)
+    (log,) = shop.logs
+    warnings = [line for line in log.read_text().splitlines(keepends=True) if "error=" in line]
+    assert warnings
+    log.write_text("".join(warnings))
+    with pytest.raises(ValueError, match="no info lines"):
+        shop.j.confirm_restored(logs=[log])
+
+
+def test_line_that_reports_no_commit_does_not_count_as_an_info_line(shop: Shop) -> None:
+    shop.lose()
+    shop.logs[0].write_text(f"order_is_late journal_id={shop.j.journal_id!r} position=1\n")
+    with pytest.raises(ValueError, match="no info lines"):
+        shop.j.confirm_restored(logs=shop.logs)
+
+
+def test_line_of_a_due_retry_counts_as_an_info_line_despite_its_error(shop: Shop) -> None:
+    divide: Any = shop.app.handler(name="divide")(lambda _: 1 / 0)
+    divide.submit(Placed(), id="1")
+    shop.app.recover()
+    shop.clock.advance(3600)
+    shop.lose(shop.app.recover)
+    (log,) = shop.logs
+    (line,) = (line for line in log.read_text().splitlines(keepends=True) if "is_due=" in line and "error=" in line)
+    log.write_text(line)
+    shop.j.confirm_restored(logs=[log])
+    assert not Admin(shop.j).status().restore_unconfirmed
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "the application has opened journal_id {own}",
+        "the application logs each journal_id and position",
+        "effect_intended journal_id='other' position=9 key='{own}' attempt=1 kind='durability/effect'",
+    ],
+    ids=["own-id", "field-names", "other-journal"],
+)
+def test_line_that_is_about_no_record_of_the_journal_is_ignored(shop: Shop, line: str) -> None:
+    shop.lose()
+    with shop.logs[0].open("a") as log:
+        log.write(line.format(own=shop.j.journal_id) + "\n")
+    shop.j.confirm_restored(logs=shop.logs)
+    assert lost_effects(shop) == 0
+
+
+@pytest.mark.parametrize("damage", [{"key": None}, {"position": 2**63}], ids=["key", "position"])
+def test_line_with_an_impossible_value_confirms_nothing(shop: Shop, tmp_path: Path, damage: dict[str, Any]) -> None:
+    shop.lose()
+    fields = {"journal_id": shop.j.journal_id, "position": 9, "key": "k", "attempt": 1, "kind": "durability/effect"}
+    damaged = tmp_path / "damaged.log"
+    damaged.write_text(json.dumps({"event": "effect_intended", **fields, **damage}) + "\n")
+    with pytest.raises(ValueError, match="cannot read line 1"):
+        shop.j.confirm_restored(logs=[damaged])
+    assert Admin(shop.j).status().restore_unconfirmed
