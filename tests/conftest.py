@@ -14,6 +14,7 @@ import pytest
 pytest_plugins = [
     "journal.testing.plugin",
     "tests.support.postgres",
+    "tests.support.races",
     "tests.support.mailer",
     "tests.support.incident",
     "tests.support.migration",

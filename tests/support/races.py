@@ -1,10 +1,11 @@
 """Runs the action of another process at one point of the library's code."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
+from journal import Journal
 from tests.support.threads import BackgroundCall
 
 
@@ -40,6 +41,10 @@ class Races:
 
         self._replace(owner, name, intercept)
 
+    def before_commit(self, j: Journal, action: Callable[[], object]) -> None:
+        """Run `action` before a sync handle's next commit, and so after the reads that have led to that commit."""
+        self.before(j._handle.group, "commit", action)
+
     def _replace(self, owner: Any, name: str, intercept: Callable[..., Any]) -> None:
         self.pending.append(name)
         self._patch.setattr(owner, name, intercept)
@@ -48,3 +53,9 @@ class Races:
         if name in self.pending:
             self.pending.remove(name)
             BackgroundCall(action).result()
+
+
+@pytest.fixture
+def races(monkeypatch: pytest.MonkeyPatch) -> Iterator[Races]:
+    yield (races := Races(monkeypatch))
+    assert races.pending == [], "the race did not happen"

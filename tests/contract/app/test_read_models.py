@@ -10,11 +10,13 @@ from typing import Any
 import pytest
 
 from journal import App, Committed, Retry, Transaction
+from journal._core.jobs.services import read_models
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError
+from tests.support.races import Races
 from tests.support.stubs import Clock
-from tests.support.threads import BlockingStub, wait_until
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
 
@@ -437,3 +439,93 @@ def test_function_that_does_not_return_is_reported_as_hung(shop: Shop, clock: Cl
             wait_until(lambda: admin.status().cursors[0].reason == "hung")
         finally:
             block.open()
+
+
+def test_rebuild_deletes_nothing_if_a_compaction_overtakes_it(shop: Shop, races: Races) -> None:
+    sales = shop.deploy()
+    last = shop.sell(1, 2)
+    sales.rebuild()
+    races.before(read_models, "hold_events", lambda: shop.app.journal.compact("till", last))
+
+    with pytest.raises(CompactedCursorError):
+        sales.rebuild()
+
+    assert (shop.rows(), shop.app.journal.cursor("sales")) == ([1, 2], last)
+
+
+def test_late_progress_does_not_move_the_cursor_back(shop: Shop, races: Races) -> None:
+    sales = shop.deploy()
+    first = shop.sell(1)
+
+    def overtake() -> None:
+        shop.sell(2)
+        shop.app.recover()
+
+    races.before(read_models, "save_progress", overtake)
+    sales.rebuild()
+
+    assert shop.app.journal.cursor("sales") > first
+
+
+def test_late_progress_does_not_bring_back_a_deleted_cursor(shop: Shop, races: Races) -> None:
+    sales = shop.deploy()
+    shop.sell(1)
+    races.before(read_models, "save_progress", lambda: shop.app.journal.delete_cursor("sales"))
+
+    sales.rebuild()
+
+    assert list(shop.app.journal.cursors()) == []
+
+
+def test_first_progress_does_not_release_the_events_of_a_later_rebuild(
+    shop: Shop, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    divisors = [0, 1, 1, 1]
+    sales = shop.deploy(lambda db, event: 1 / divisors.pop())
+    first = shop.sell(1)
+    shop.sell(2)
+
+    def rebuild_only_the_first_event() -> None:
+        monkeypatch.setattr("journal._store.PAGE_RECORDS", 1)
+        with pytest.raises(ZeroDivisionError):
+            sales.rebuild()
+
+    races.before(read_models, "save_progress", rebuild_only_the_first_event)
+    sales.rebuild()
+
+    assert shop.app.journal.cursor("sales") == first
+
+
+def test_failure_is_not_saved_once_another_process_has_got_past_it(shop: Shop, races: Races) -> None:
+    divisors = [1, 0]
+    sales = shop.deploy(lambda db, event: 1 / divisors.pop())
+    last = shop.sell(1)
+    races.before(read_models, "save_failure", sales.rebuild)
+
+    with pytest.raises(ZeroDivisionError):
+        shop.app.recover()
+
+    (status,) = Admin(shop.app.journal).status().cursors
+    assert (status.cursor, status.error) == (last, None)
+
+
+def test_replaced_database_holds_up_compaction_until_it_has_caught_up(shop: Shop) -> None:
+    last = shop.sell(1)
+    shop.deploy().rebuild()
+    shop.database.unlink()
+    shop.deploy(lambda db, event: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        shop.app.recover()
+
+    with pytest.raises(InvalidCompactionError, match="sales"):
+        shop.app.journal.compact("till", last)
+
+
+def test_read_model_does_not_take_the_cursor_of_a_running_projection(shop: Shop) -> None:
+    sales = shop.deploy()
+    j = shop.app.journal
+    BackgroundCall(lambda: j.project("sales", apply=lambda page: None, checkpoint=lambda: 0))
+    wait_until(lambda: any(each.is_running for each in Admin(j).status().cursors))
+
+    with pytest.raises(ValueError, match="another consumer"):
+        sales.rebuild()

@@ -8,7 +8,6 @@ from journal import App
 from journal._core.jobs.running import branches, execution, path as path_checks
 from journal.app import decorators
 from journal.app.worker import runner
-from tests.support.races import Races
 from tests.support.service import Site
 
 
@@ -39,9 +38,3 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the second for which an execution waits for its branches. Use it only if that wait has to expire."""
     for module in (decorators, execution, branches, path_checks, runner):
         monkeypatch.setattr(module, "QUIET_SECONDS", 0.05)
-
-
-@pytest.fixture
-def races(monkeypatch: pytest.MonkeyPatch) -> Iterator[Races]:
-    yield (races := Races(monkeypatch))
-    assert races.pending == [], "the race did not happen"

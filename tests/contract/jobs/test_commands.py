@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import threading
 from dataclasses import dataclass
 from decimal import Decimal
@@ -19,8 +20,10 @@ from journal import (
     Retry,
     Transaction,
 )
+from journal._core.requests import Suspended
 from journal.errors import InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.values import AlreadyCommitted
+from tests.support.postgres import sql
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 
@@ -446,3 +449,68 @@ def test_cleanup_tells_a_command_by_its_resolved_annotation(app: App) -> None:
     for function in (helper, lambda tx: tx):
         with pytest.raises(TypeError, match="annotate its first parameter"):
             app.handler(name="refused", cleanup=[function])(lambda: None)
+
+
+def test_check_does_not_call_a_command(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    start(app, [(change, "not a number")])
+    calls: list[str] = []
+    monkeypatch.setattr(Hook, "deciding", lambda: calls.append("change"))
+
+    list(app.check())
+
+    assert calls == []
+
+
+def test_command_that_is_cancelled_before_it_starts_is_not_called(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls: list[str] = []
+    monkeypatch.setattr(Hook, "deciding", lambda: calls.append("change"))
+
+    @app.handler
+    async def work() -> bool:
+        task = asyncio.ensure_future(app.journal_async.execute(change, 1))
+        await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+        await app.journal_async.execute(change, 2)
+        return task.cancelled()
+
+    job = work.submit(id="1")
+    site.run()
+
+    assert (job.result(0), stock(app), calls) == (True, [2], ["change"])
+
+
+def test_command_stores_nothing_once_another_thread_has_parked_the_job(site: Site, app: App, races: Races) -> None:
+    def park() -> None:
+        with contextlib.suppress(Suspended):
+            app.journal.execute(refuse_with_client)
+
+    @app.handler
+    def work() -> None:
+        context = contextvars.copy_context()
+        races.before(Hook, "deciding", lambda: context.run(park))
+        app.journal.execute(change, 1)
+
+    job = work.submit(id="1")
+    site.recover()
+
+    assert (status(job), stock(app)) == (("parked", "error"), [])
+
+
+@pytest.mark.slow
+def test_worker_that_lost_its_job_during_a_command_does_not_go_on(postgres_url: str, races: Races) -> None:
+    def take_over() -> None:
+        sql(postgres_url, "UPDATE header SET silent_after = '0'")
+        start(site.start(state=STOCK), [(change, -1)])
+        site.run()
+
+    with contextlib.closing(Site(postgres_url)) as site:
+        app = site.deploy(state=STOCK)
+        app.journal.execute(change, 1, key="delivery")
+        races.before(Hook, "deciding", take_over)
+
+        job, seen = start(app, [(change, -1)])
+
+        assert (status(job), seen, stock(app)) == (COMPLETED, [], [1, -1])

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError
+from journal._core.jobs.running.recording import JobRecorder
 from tests.support.service import Site
 from tests.support.stubs import Boom
 from tests.support.threads import BackgroundCall
@@ -237,3 +238,65 @@ def test_effect_that_timed_out_before_it_started_does_so_again_after_a_later_use
     assert counts == [2] * len(counts)
     assert job.result() == 2
     assert sent == ["ann", "bob"]
+
+
+@pytest.mark.usefixtures("impatient")
+def test_late_cancellation_in_a_replay_does_not_hide_an_outcome_that_a_later_use_has_got(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The last replay gives up waiting for the cancellation, which then arrives while the replay records that."""
+    mail = site.async_effect("mail", once_per=lambda order: order)
+    tasks: list[asyncio.Task[None]] = []
+    record = JobRecorder.record
+
+    def cancel_and_record(*arguments: Any, **fields: Any) -> Any:
+        if fields.get("cancelled_after") == 0:
+            tasks[-1].cancel()
+        return record(*arguments, **fields)
+
+    @app.handler
+    async def work() -> str:
+        first_use = asyncio.create_task(mail("ann"))
+        tasks.append(first_use)
+        if len(tasks) < 3:
+            await asyncio.sleep(0)
+            first_use.cancel()
+        await asyncio.wait([first_use])
+        await app.sleep_async("before the second use", 60)
+        await mail("ann")
+        await app.sleep_async("pause", 60)
+        return "cancelled" if first_use.cancelled() else "sent"
+
+    monkeypatch.setattr(JobRecorder, "record", cancel_and_record)
+    job = work.submit(id="1")
+    site.recover()
+    asyncio.run(mail("ann"))  # The second use only shares this outcome, so the job has no attempt of its own.
+    site.run()
+
+    assert tasks[0].cancelled()
+    assert tasks[2].cancelling()
+    assert (job.result(0), site.done) == ("sent", ["mail"])
+
+
+def test_check_goes_on_past_a_repeated_call_that_has_got_a_timeout(site: Site) -> None:
+    def deploy(*, is_new: bool) -> Any:
+        app = site.deploy()
+        mail = site.async_effect("mail", once_per=lambda order: order)
+        book, ship = site.async_effect("book"), site.async_effect("ship")
+
+        @app.handler
+        async def work() -> None:
+            await mail("ann")
+            async with asyncio.timeout(60) if is_new else contextlib.nullcontext():
+                await mail("ann")
+            await (ship() if is_new else book())
+            await app.sleep_async("pause", 60)
+
+        return work
+
+    deploy(is_new=False).submit(id="1")
+    site.recover()
+    deploy(is_new=True)
+
+    (finding,) = site.app.check()
+    assert "book" in finding.problem

@@ -3,14 +3,20 @@
 import contextlib
 import time
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from journal import Committed, Refused, Transaction
+from journal._core.jobs.queue import relay
+from journal._core.log.cursors import cursor_key
+from journal._store import Pending, Write
 from journal.errors import InvalidCompactionError, JobConflictError
 from tests.support import cli
+from tests.support.postgres import connect
+from tests.support.races import Races
 from tests.support.service import BY, Site, status
 from tests.support.threads import wait_until
 
@@ -296,3 +302,115 @@ def test_erasure_finds_the_copy_of_a_compacted_event_with_a_long_id(site: Site) 
     site.admin.erase_stream("user/1", **BY)
 
     assert b"ann@" not in stored_bytes(site)
+
+
+def test_relay_creates_no_job_for_an_event_that_an_operator_has_just_passed(site: Site, races: Races) -> None:
+    deploy(site, "welcome")
+    join(site, "ann")
+    races.before(relay.Relay, "_commit", lambda: site.admin.move_cursor("on/welcome", "end", **BY))
+    site.recover()
+
+    join(site, "bob", "user/2")
+    site.recover()
+
+    assert site.done == ["bob@example.org"]
+
+
+@pytest.mark.parametrize("method", ["move_cursor", "save_cursor"])
+def test_cursor_does_not_go_back_if_the_relay_overtakes_a_move(site: Site, races: Races, method: str) -> None:
+    deploy(site, "welcome")
+    ann, bob, cy = (join(site, name, name).position for name in ("ann", "bob", "cy"))
+    site.admin.move_cursor("on/welcome", ann, **BY)
+    move: Any = partial(site.admin.move_cursor, **BY) if method == "move_cursor" else site.app.journal.save_cursor
+    races.before_commit(site.app.journal, site.recover)
+
+    with pytest.raises(ValueError, match="only moves forward"):
+        move("on/welcome", bob)
+
+    assert site.app.journal.cursor("on/welcome") >= cy
+
+
+def test_retired_reaction_that_starts_again_does_not_copy_an_event_twice(site: Site) -> None:
+    deploy(site, "welcome")
+    join(site, "ann")
+    site.recover()
+    deploy(site)
+    site.admin.retire("welcome", **BY)
+
+    app = site.deploy(operation=Joined)
+    mail = site.effect("mail")
+    app.handler(name="welcome", on=Joined, start="beginning")(lambda _: mail())
+    site.recover()
+
+    assert site.done == ["ann@example.org"]
+    assert app.journal.sequence("on/welcome") == 1
+
+
+def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: Site, tmp_path: Path) -> None:
+    deploy(site)
+    join(site, "ann")
+    site.app.journal.backup(tmp_path / "copy")
+    site.location = tmp_path / "copy"
+    deploy(site)
+    join(site, "bob", "user/2")
+
+    app = site.deploy(operation=Joined)
+    app.handler(name="welcome", on=Joined, start="end")(lambda event: site.done.append(event.stream))
+    app.journal.confirm_restored(look_up_for=0)
+    site.recover()
+
+    assert site.done == ["user/2"]
+
+
+@pytest.mark.slow
+def test_new_reaction_starts_if_another_process_has_just_started_it(cluster: Site, races: Races) -> None:
+    first, second = cluster.deploy(operation=Joined), cluster.start(operation=Joined)
+    for app in (first, second):
+        app.handler(name="welcome", on=Joined)(lambda event: cluster.done.append(event.stream))
+    races.before(relay, "has_unread", lambda: first.journal.append("user/1", Joined("ann"), op_id="join"))
+
+    second.recover()
+
+    assert cluster.done == ["user/1"]
+
+
+@pytest.mark.slow
+def test_start_at_the_end_passes_the_events_in_the_outbox(cluster: Site) -> None:
+    with connect(cluster.location) as connection, connection.transaction():
+        cluster.deploy(operation=Joined).journal.enqueue(connection, "user/1", Joined("ann"), op_id="join")
+
+    app = cluster.deploy(operation=Joined)
+    app.handler(name="welcome", on=Joined, start="end")(lambda event: cluster.done.append(event.stream))
+    join(cluster, "bob", "user/2")
+    cluster.recover()
+
+    assert cluster.done == ["user/2"]
+
+
+def test_cursor_of_a_handler_cannot_be_moved(site: Site) -> None:
+    site.app.handler(name="work")(lambda: None).submit(id="1")
+    (cursor,) = site.app.journal.cursors()
+
+    with pytest.raises(ValueError, match="no consumer has the name"):
+        site.admin.move_cursor(cursor.name, "end", **BY)
+
+
+def test_erasing_a_job_erases_the_copy_of_its_event(site: Site) -> None:
+    (welcome,) = deploy(site, "welcome")
+    site.app.handler("user/1", name="plain")(lambda _: None)
+    event = join(site, "ann")
+    site.recover()
+
+    site.admin.erase("plain", "join", **BY)
+
+    assert status(welcome.job(event)) == ("completed", "erased")
+
+
+def test_missing_cursor_is_reported_and_not_created_again(site: Site) -> None:
+    deploy(site, "welcome")
+    join(site, "ann")
+    # `delete_cursor` allows this only if the row is corrupt.
+    site.app.journal._handle.group.commit([Pending(Write(rows=[(cursor_key("on/welcome"), None)]))])
+
+    with pytest.raises(ValueError, match="was deleted; call save_cursor"):
+        site.recover()

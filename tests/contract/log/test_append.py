@@ -464,3 +464,8 @@ def test_append_all_rejects_item_that_is_not_a_pair_without_quoting_it(j: Journa
 
     assert "SECRET" not in str(caught.value)
     assert j.head() == 0
+
+
+def test_expected_sequence_of_a_missing_stream_conflicts(j: Journal) -> None:
+    with pytest.raises(SequenceConflictError):
+        j.append("missing", 1, op_id="1", expected=1)

@@ -8,9 +8,12 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, App, IdentityConflictError, Journal, StateErasedError
+from journal._core.removal import compaction
 from journal.admin import Admin
+from journal.errors import InvalidCompactionError, JobNotFoundError
 from tests.support.mailer import BY
 from tests.support.postgres import connect
+from tests.support.races import Races
 
 ADDRESS = "ann@example.com"
 LAST = journal.Reducer(initial=str, apply=lambda _, event: event, type=str)
@@ -128,3 +131,71 @@ def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> 
             assert ADDRESS not in repr(entry)
             j.retry_refused(entry.id)
         assert [event.operation for event in j.read()] == ["hello"]
+
+
+def test_append_does_not_continue_from_a_cached_state_that_was_erased(j: Journal) -> None:
+    j.append("bob", ADDRESS, op_id="signup")
+    Admin(j).erase_stream("bob", **BY)
+
+    with pytest.raises(StateErasedError):
+        j.append("bob", "hello", op_id="new")
+
+
+def test_id_that_is_erased_during_a_compaction_stays_refused(j: Journal, races: Races) -> None:
+    races.before(compaction, "_without_content", lambda: Admin(j).erase_stream("ann", **BY))
+    j.compact("ann", j.head())
+    j.reset("ann")
+
+    with pytest.raises(IdentityConflictError, match="erased"):
+        j.append("ann", ADDRESS, op_id="signup")
+
+
+def test_erasing_a_job_does_not_undo_a_concurrent_reset(path: Path, races: Races) -> None:
+    with contextlib.closing(App(path)) as app:
+
+        @app.handler("signups")
+        def welcome(address: str) -> None: ...
+
+        welcome.submit(ADDRESS, id="ann")
+        app.recover()
+        races.before_commit(app.journal, lambda: app.journal.reset("signups"))
+
+        with pytest.raises(JobNotFoundError):  # An ID names a job of the current epoch.
+            Admin(app.journal).erase("welcome", "ann", **BY)
+
+        assert app.journal.append("signups", "hello", op_id="bob").epoch == 2
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_job_is_not_erased_while_a_copy_of_its_input_waits_in_the_outbox(empty_postgres_journal: str) -> None:
+    with contextlib.closing(App(empty_postgres_journal)) as app:
+
+        @app.handler("signups")
+        def welcome(address: str) -> None: ...
+
+        welcome.submit(ADDRESS, id="ann")
+        app.recover()
+        with connect(empty_postgres_journal) as connection:
+            app.journal.enqueue(connection, "signups", ADDRESS, op_id="ann")
+
+        with pytest.raises(InvalidCompactionError, match="waits in the outbox"):
+            Admin(app.journal).erase("welcome", "ann", **BY)
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_retry_of_an_erased_outbox_entry_keeps_its_reason(empty_postgres_journal: str) -> None:
+    with journal.open(empty_postgres_journal, operation=str) as j:
+        j.append("ann", ADDRESS, op_id="signup")
+        Admin(j).erase_stream("ann", **BY)
+        j.reset("ann")
+        with connect(empty_postgres_journal) as connection:
+            j.enqueue(connection, "ann", ADDRESS, op_id="signup")
+        j.drain()
+        (refused,) = j.outbox()
+
+        j.retry_refused(refused.id)
+        j.drain()
+
+        assert list(j.outbox()) == [refused]

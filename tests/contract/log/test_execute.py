@@ -341,3 +341,12 @@ def test_retry_keeps_the_order_of_events_that_an_append_has_stored(open_journal:
 
     for _ in range(2):
         assert [each.stream for each in j.execute(transfer, "eve", "dan", 0, key="k")] == ["eve", "dan"]
+
+
+def test_retry_after_the_key_was_erased_raises(path: Path) -> None:
+    with journal.open(path) as j:
+        j.execute(deposit, "ann", [5], key="1")
+        Admin(j).erase_effect(("journal.command", "1"), **BY)
+
+        with pytest.raises(EffectPrunedError):
+            j.execute(deposit, "ann", [5], key="1")

@@ -432,3 +432,20 @@ def test_reactions_share_a_commit_once_they_have_caught_up(
             commits.append(counts["commits"])
 
     assert commits == [1, 1, 1]
+
+
+def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgres_url: str) -> None:
+    results: set[str] = set()
+
+    def apply(text: str, letter: str) -> str:
+        results.add(text + letter)
+        return text + letter
+
+    async def write() -> None:
+        async with journal.open_async(postgres_url, state=Reducer(initial=str, apply=apply, type=str)) as j:
+            await j.append("word", "a", op_id="a")
+            await asyncio.gather(*[j.append("word", letter, op_id=letter) for letter in "bcd"])
+
+    asyncio.run(write())
+
+    assert results == {"a", "ab", "abc", "abcd"}

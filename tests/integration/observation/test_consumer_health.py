@@ -10,7 +10,9 @@ import pytest
 
 import journal
 from journal import Intent, Journal, NotPerformed, Retry
+from journal._core.consumers.ownership import OwnedCursor
 from journal.admin import Admin, CursorStatus
+from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
@@ -196,3 +198,21 @@ def test_erasure_clears_an_error_that_quotes_another_stream(j: Journal, log: Rec
 
     assert status(j).is_stuck
     assert "Elm Street" not in str(status(j))
+
+
+def test_standby_does_not_take_the_cursor_again_at_an_effect_that_it_lacks(postgres_url: str, races: Races) -> None:
+    send, hourly = Stub(NotPerformed("down")), Retry(attempts=1, initial=3600, maximum=3600)
+    with journal.open(postgres_url) as old, journal.open(postgres_url) as new, journal.open(postgres_url) as newer:
+        new.append("s", 1, op_id="1")
+        consume(new, mail(send), retry=hourly)
+        wait_until(lambda: Admin(new).status().needs_operator)
+        consume(old, lambda _: [], retry=FAST)
+        wait_until(lambda: status(new).reason == "orphaned")
+        consume(newer, mail(send), retry=hourly)
+        wait_until(lambda: status(new).reason == "failed")
+
+        for _ in range(2):  # Once the old code starts its second claim, the first has ended.
+            races.before(OwnedCursor, "claim", lambda: None)
+            wait_until(lambda: not races.pending)
+
+        assert status(new).reason == "failed"

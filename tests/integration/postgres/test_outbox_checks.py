@@ -10,11 +10,13 @@ from typing import Any
 import pytest
 
 import journal
+from journal._core.log import outbox
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support.async_adapter import Loop
 from tests.support.cli import run
 from tests.support.postgres import connect
+from tests.support.races import Races
 
 pytestmark = pytest.mark.postgres
 
@@ -174,3 +176,39 @@ def test_only_the_job_of_a_public_stream_waits_for_the_checks(
             job = checked.submit(-2, id="b", connection=connection)
         with pytest.raises(TimeoutError, match="validate or authorize"):
             job.info()
+
+
+def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
+    journal.open(postgres_url, authorize=no_debt).close()
+    with journal.open(postgres_url) as reader:
+        enqueue(reader, postgres_server, 1)
+        races.before_commit(reader, reader.drain)
+
+        reader.recover(intents=lambda _: [])
+
+        assert list(reader.outbox()) == []
+
+
+def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
+    postgres_url: str, postgres_server: str, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal.open(postgres_url, authorize=no_debt).close()
+    with journal.open(postgres_url) as reader, journal.open(postgres_url) as operator:
+        # The operator's process ends before it has drained anything.
+        monkeypatch.setattr(operator._ctx, "drains_outbox", False)
+        enqueue(reader, postgres_server, 1)
+        races.before_commit(reader, lambda: operator.drain(replace_checks=True))
+
+        # A worker's duty drains one page at a time.
+        assert reader._run(outbox.drain(reader._ctx, reader._handle.hooks, limit=0)) == 1
+
+
+def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str, postgres_server: str) -> None:
+    journal.open(postgres_url, authorize=no_debt).close()
+    with journal.open(postgres_url) as reader:
+        reader.append("ann", 0, op_id="0")
+        enqueue(reader, postgres_server, 1)
+        reader.recover(intents=lambda _: [])
+
+        with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):
+            Admin(reader).erase_stream("ann", actor="eve", reason="asked")
