@@ -99,6 +99,8 @@ def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], 
         try:
             archive = subprocess.check_output(command, cwd=ROOT)
         except (FileNotFoundError, subprocess.CalledProcessError):
+            if os.environ.get("JOURNAL_REQUIRE_PROGRAMS"):
+                raise
             pytest.skip(f"the commit of version {release} is not available")
         directory = tmp_path_factory.mktemp("release")
         zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)

@@ -496,7 +496,7 @@ def test_first_progress_does_not_release_the_events_of_a_later_rebuild(
     assert shop.app.journal.cursor("sales") == first
 
 
-def test_failure_is_not_saved_once_another_process_has_got_past_it(shop: Shop, races: Races) -> None:
+def test_failure_is_not_saved_if_the_cursor_has_advanced(shop: Shop, races: Races) -> None:
     divisors = [1, 0]
     sales = shop.deploy(lambda db, event: 1 / divisors.pop())
     last = shop.sell(1)

@@ -34,7 +34,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 def call(shop: Shop, run: Callable[[], object], **options: Any) -> None:
-    """Call the effect `k` for a new event."""
+    """Call the effect `k` for a new event. `options` replace the default, which is `idempotent=False`."""
     cursor = shop.j.head()
     shop.j.append("orders", Placed(), op_id=f"after-{int(cursor)}")
     intent = Intent("k", run=run, **(options or {"idempotent": False}))

@@ -500,7 +500,7 @@ def test_command_stores_nothing_once_another_thread_has_parked_the_job(site: Sit
 
 
 @pytest.mark.slow
-def test_worker_that_lost_its_job_during_a_command_does_not_go_on(postgres_url: str, races: Races) -> None:
+def test_worker_that_lost_its_job_during_a_command_stops(postgres_url: str, races: Races) -> None:
     def take_over() -> None:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
         start(site.start(state=STOCK), [(change, -1)])

@@ -240,9 +240,8 @@ def test_effect_that_timed_out_before_it_started_does_so_again_after_a_later_use
     assert sent == ["ann", "bob"]
 
 
-@pytest.mark.usefixtures("impatient")
-def test_late_cancellation_in_a_replay_does_not_hide_an_outcome_that_a_later_use_has_got(
-    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+def test_late_cancellation_in_a_replay_keeps_the_shared_outcome(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     """The last replay gives up waiting for the cancellation, which then arrives while the replay records that."""
     mail = site.async_effect("mail", once_per=lambda order: order)
@@ -261,6 +260,8 @@ def test_late_cancellation_in_a_replay_does_not_hide_an_outcome_that_a_later_use
         if len(tasks) < 3:
             await asyncio.sleep(0)
             first_use.cancel()
+        else:
+            request.getfixturevalue("impatient")
         await asyncio.wait([first_use])
         await app.sleep_async("before the second use", 60)
         await mail("ann")
@@ -278,7 +279,7 @@ def test_late_cancellation_in_a_replay_does_not_hide_an_outcome_that_a_later_use
     assert (job.result(0), site.done) == ("sent", ["mail"])
 
 
-def test_check_goes_on_past_a_repeated_call_that_has_got_a_timeout(site: Site) -> None:
+def test_check_continues_after_a_repeated_call_with_a_new_timeout(site: Site) -> None:
     def deploy(*, is_new: bool) -> Any:
         app = site.deploy()
         mail = site.async_effect("mail", once_per=lambda order: order)

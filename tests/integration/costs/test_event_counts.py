@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -448,4 +449,5 @@ def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgre
 
     asyncio.run(write())
 
-    assert results == {"a", "ab", "abc", "abcd"}
+    with journal.open(postgres_url) as j:
+        assert results == set(accumulate(event.operation for event in j.read()))

@@ -20,9 +20,13 @@ def read_and_verify(j):
     admin.status()
     for effect in j.effects():
         admin.effect(effect.key)
-    for job in admin.jobs().jobs:
-        admin.job(job.handler, job.id)
-    return log
+    page = admin.jobs()
+    while True:
+        for job in page.jobs:
+            admin.job(job.handler, job.id)
+        if page.next is None:
+            return log
+        page = admin.jobs(after=page.next)
 
 def check_journal(j, restored_location):
     log = read_and_verify(j)
