@@ -21,7 +21,7 @@ def stored_parts(data: Any, decoded: Any, path: Path) -> Iterator[tuple[Any, Any
             yield item, decoded_item, (*path, index)
     elif type(data) is dict and fields is not None:
         for field in fields:
-            items = (data[key] for key, *nested in _sources(decoded, field) if key in data and not nested)
+            items = (data[key] for key, *nested in sources_of(decoded, field) if key in data and not nested)
             yield next(items, None), getattr(decoded, field.name, None), (*path, field.name)
     elif type(data) is dict and isinstance(decoded, dict):
         # A `TypedDict` can drop keys. Any other map keeps their order, but can convert them.
@@ -44,7 +44,7 @@ def _unread_keys(data: Any, decoded: Any) -> list[Any]:
     if type(data) is not dict or getattr(decoded, "__pydantic_root_model__", False):
         return []
     if fields is not None:
-        known = {source[0] for field in fields for source in _sources(decoded, field)}
+        known = {source[0] for field in fields for source in sources_of(decoded, field)}
         known.update(struct_tag(type(decoded)), getattr(decoded, "__pydantic_extra__", None) or ())
         return [key for key in data if key not in known]
     if isinstance(decoded, dict) and len(decoded) < len(data):
@@ -52,7 +52,7 @@ def _unread_keys(data: Any, decoded: Any) -> list[Any]:
     return []
 
 
-def _sources(model: Any, field: Field) -> list[list[Any]]:
+def sources_of(model: Any, field: Field) -> list[list[Any]]:
     """Return the paths in a JSON object from which a field is read. Only pydantic's aliases can give it several."""
     if not hasattr(model, "__pydantic_fields__"):
         return [[field.json_name]]
