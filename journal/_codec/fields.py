@@ -37,6 +37,17 @@ def unread_paths(data: Any, decoded: Any, path: Path = ()) -> Iterator[Path]:
         yield from unread_paths(*part)
 
 
+def lacks_field(data: Any, decoded: Any, cls: type, key: str) -> bool:
+    """Return whether an instance of `cls`, at any depth, was decoded without a field. In an array, `key` is an index."""
+    if type(decoded) is cls:
+        if type(data) is dict and key not in data:
+            return True
+        is_array = type(data) is list and key.isdigit()
+        if is_array and len(data) - len(struct_tag(cls)) <= int(key):
+            return True
+    return any(lacks_field(part, value, cls, key) for part, value, _ in stored_parts(data, decoded, ()))
+
+
 def _unread_keys(data: Any, decoded: Any) -> list[Any]:
     fields = model_fields(decoded.__class__)
     if type(data) is list and type(decoded) is list:

@@ -12,6 +12,7 @@ import typer
 from journal import App
 from journal._core.reports.causes import mask_varying
 from journal._support.redaction import error_text
+from journal.app import checking
 from journal.app.read_models.model import ReadModel
 from journal.app.worker.process import default_logging, stop_signals
 from journal.cli.common import (
@@ -74,23 +75,33 @@ def worker(
 def check(
     target: AppName,
     *,
-    no_events: Annotated[bool, typer.Option("--no-events", help="Do not read the stored events.")] = False,
+    no_events: Annotated[
+        bool, typer.Option("--no-events", help="Do not check the stored events and snapshots.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Try new code on the unfinished jobs and stored events, before you deploy it.
 
     No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, if the
-    journal has a handler that the code lacks, or if an event would be unreadable or change its meaning.
+    journal has a handler that the code lacks, if a changed type would be misread, if an event would be unreadable or
+    change its meaning, or if a snapshot differs from a replay. A note about an added field does not fail the check.
 
     The command opens the location given to `App(...)`. A relative path depends on the current directory, so use an
     absolute one.
     """
     app = import_app(target)
-    with handle_errors(TypeError), progress("replaying jobs", hidden=as_json) as on_progress:
-        findings = list(app.check(events=False, progress=on_progress))
-    if not no_events:
-        with handle_errors(TypeError), progress("reading events", hidden=as_json) as on_progress:
-            findings += app._check_events(on_progress)  # noqa: SLF001 - `check` reports only the progress of jobs
+    with handle_errors(TypeError), app._checking() as session:  # noqa: SLF001 - `App.check` has one progress bar
+        with progress("replaying jobs", hidden=as_json) as on_progress:
+            findings = checking.check(session, on_progress)
+        if not no_events:
+            with progress("reading events", hidden=as_json) as on_progress:
+                findings += checking.check_events(session, on_progress)
+            with progress("replaying snapshots", hidden=as_json) as on_progress:
+                findings += checking.check_snapshots(session, on_progress)
+        notes = session.handle.type_check.review().added_fields
+    if not as_json:
+        for note in dict.fromkeys(notes):
+            print_line(f"note: {note}")
     if as_json:
         for finding in findings:
             print_json(finding)

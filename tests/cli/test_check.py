@@ -1,7 +1,7 @@
 """`journal check` on stored events."""
 
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -28,3 +28,14 @@ def test_check_reports_changed_events_unless_they_are_left_out(tmp_path: Path, m
     assert result.stdout.startswith("2 events without a stored name")
     assert [finding["kind"] for finding in run_json("check", "sales:app")] == ["dropped"]
     assert run("check", "sales:app", "--no-events").exit_code == 0
+
+
+def test_added_field_gets_a_note_that_does_not_fail_the_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    journal.open(tmp_path, operation=make_dataclass("Sold", [])).close()
+    monkeypatch.setitem(sys.modules, "sales", SimpleNamespace(app=journal.App(tmp_path, operation=Sold)))
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+
+    result = run("check", "sales:app")
+
+    assert result.exit_code == 0
+    assert "note: in the event 'Sold', Sold gains 'discount_cents', which old code will ignore" in result.stdout

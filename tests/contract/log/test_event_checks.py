@@ -143,5 +143,5 @@ def test_check_reads_the_events_but_not_as_jobs(path: Path) -> None:
         assert list(old.check()) == []
 
     new, _ = release(make_dataclass("Paid", [("amount", int, 0)]))
-    assert [finding.kind for finding in new.check()] == ["dropped"]
-    assert list(new.check(events=False)) == []
+    assert [finding.kind for finding in new.check()] == ["misread", "dropped"]
+    assert [finding.kind for finding in app.check(events=False)] == ["misread"]

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import functools
 import inspect
 import itertools
+import operator
 import queue
 import sqlite3
 import threading
@@ -15,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import msgspec
 import pytest
 
 import journal
@@ -451,3 +454,17 @@ def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgre
 
     with journal.open(postgres_url) as j:
         assert results == set(accumulate(event.operation for event in j.read()))
+
+
+def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url: str, counts: Counter[str]) -> None:
+    classes = [msgspec.defstruct(f"Event{number}", [("cents", int, 0)], tag=True) for number in range(60)]
+    events = functools.reduce(operator.or_, classes)
+
+    def cost(**options: Any) -> Counter[str]:
+        counts.clear()
+        journal.open(postgres_url, operation=events, **options).close()
+        return counts.copy()
+
+    assert cost()["commits"] == 1
+    assert cost()["commits"] == 0
+    assert cost()["trips"] == cost(check_types="off")["trips"] + 1

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from dataclasses import make_dataclass
 from pathlib import Path
 
 import pytest
@@ -69,6 +70,20 @@ j = app.journal
         assert job.result(60) == ["book charged by this version", "yes"]
 
     old.check_journal()
+
+
+def test_0_6_keeps_the_shapes_of_types(old: Version06) -> None:
+    sold = make_dataclass("Sold", [("discount", int, 0)])
+    extended = make_dataclass("Sold", [("discount", int, 0), ("rebate", int, 0)])
+    renamed = make_dataclass("Sold", [("rebate", int, 0)])
+    journal.open(old.location, operation=extended).close()
+    with journal.open(old.location, operation=sold) as j:
+        j.append("sales", sold(5), op_id="1")
+
+    restored = old.check_journal()
+
+    journal.open(restored, operation=sold).close()
+    journal.open(restored, operation=renamed).close()  # It would be refused if the first shape had been lost.
 
 
 # The remaining tests show that the checks can fail.

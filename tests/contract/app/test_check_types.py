@@ -1,0 +1,175 @@
+"""An app compares its inputs and results with those of the previous release, and `check` reports what it would find."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from journal import App, Reducer
+from tests.support.models import LIBRARIES, dataclass, struct
+
+Release = Callable[..., App]
+
+Order = dataclass("Order", discount=(int, 0))
+Renamed = dataclass("Order", rebate=(int, 0))
+
+
+@pytest.fixture
+def release(path: Path) -> Iterator[Release]:
+    """Return a function that closes the previous app, and declares the next."""
+    apps = [App(path)]
+
+    def declare(**options: Any) -> App:
+        apps[-1].close()
+        apps.append(App(path, **options))
+        return apps[-1]
+
+    yield declare
+    apps[-1].close()
+
+
+def billing(app: App, annotation: Any) -> Any:
+    @app.handler
+    def bill(order: annotation) -> str:
+        return repr(order)
+
+    return bill
+
+
+def kinds(app: App, **options: Any) -> list[str | None]:
+    return [finding.kind for finding in app.check(**options)]
+
+
+@pytest.mark.parametrize("name", ["Order", "Purchase"])
+def test_renamed_field_of_an_input_is_reported_and_refused(release: Release, name: str) -> None:
+    billing(release(), Order).submit(Order(discount=300), id="1")
+    app = release()
+    billing(app, dataclass(name, rebate=(int, 0)))
+
+    assert kinds(app, events=False) == ["misread"]
+    with pytest.raises(TypeError, match=r"input of 'bill'.*loses 'discount' and gains 'rebate'.*a union"):
+        app.recover()
+    with pytest.raises(TypeError, match="loses 'discount'"):
+        asyncio.run(app.recover_async())
+
+
+def test_handler_that_is_declared_after_the_first_use_is_compared(release: Release) -> None:
+    billing(release(), Order).submit(Order(), id="1")
+    app = release()
+    app.journal.head()
+    billing(app, Renamed)
+
+    with pytest.raises(TypeError, match="loses 'discount'"):
+        app.recover()
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+def test_union_renames_the_field_of_an_input(release: Release, model: Any) -> None:
+    old, new = model("Order", discount=(int | None, None)), model("NewOrder", rebate=int | None)
+    billing(release(), old).submit(old(), id="old")
+
+    app = release()
+    bill = billing(app, old | new)
+    app.recover()
+    assert bill.job("old").result() == "Order(discount=None)"
+    bill.submit(new(rebate=5), id="new")
+
+    app = release()
+    bill = billing(app, new)
+    app.recover()
+    assert bill.job("new").result() == "NewOrder(rebate=5)"
+
+
+def test_input_can_change_once_its_jobs_have_finished(release: Release) -> None:
+    app = release()
+    billing(app, Order).submit(Order(), id="1")
+    app.recover()
+
+    billing(release(), Renamed).submit(Renamed(), id="2")
+
+
+def test_job_without_an_annotation_keeps_the_type_of_events_in_use(release: Release) -> None:
+    billing(release(operation=Order), Any).submit(Order(), id="1")
+    app = release(operation=Renamed)
+    billing(app, Any)
+
+    with pytest.raises(TypeError, match="the event 'Order'"):
+        app.recover()
+
+
+def test_release_that_is_refused_for_an_input_records_no_event(release: Release) -> None:
+    app = release(operation=struct("Sold"))
+    app.journal.append("sales", {}, op_id="1")
+    billing(app, Order).submit(Order(), id="1")
+    app = release(operation=struct("Sold", coupon=(str, "")))
+    billing(app, Renamed)
+    with pytest.raises(TypeError, match="the input"):
+        app.recover()
+
+    release(operation=struct("Sold", note=(str, ""))).recover()
+
+
+def test_renamed_field_of_a_result_is_reported_but_not_refused(release: Release) -> None:
+    def deploy(result: Any) -> App:
+        app = release()
+
+        @app.step
+        def quote() -> result:
+            return result()
+
+        return app
+
+    deploy(Order).recover()
+    app = deploy(Renamed)
+
+    (finding,) = app.check()
+    assert "the result of 'quote'" in finding.problem
+    app.recover()
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+@pytest.mark.parametrize("was_always_stored", [False, True])
+def test_changed_default_is_reported_if_an_event_relies_on_it(
+    release: Release, model: Any, was_always_stored: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    def deploy(**currency: Any) -> App:
+        return release(operation=model("Paid", price=model("Price", cents=int, **currency)))
+
+    if not was_always_stored:
+        deploy().journal.append("ann", {"price": {"cents": 5}}, op_id="1")
+    deploy(currency=(str, "EUR")).journal.append("ann", {"price": {"cents": 5}}, op_id="2")
+    app = deploy(currency=(str, "USD"))
+
+    assert kinds(app) == ([] if was_always_stored else ["default"])
+    app.recover()
+    assert ("the default of Price.currency has changed" in caplog.text) != was_always_stored
+
+
+def test_changed_default_of_an_omitted_field_is_reported(release: Release, caplog: pytest.LogCaptureFixture) -> None:
+    def deploy(currency: str) -> App:
+        return release(operation=msgspec.defstruct("Paid", [("currency", str, currency)], omit_defaults=True))
+
+    deploy("EUR").journal.append("ann", {}, op_id="1")
+    app = deploy("USD")
+
+    assert kinds(app) == ["default"]
+    app.recover()
+    assert "type_changed" in caplog.text
+
+
+def test_check_reports_the_first_snapshot_of_a_changed_reducer(release: Release) -> None:
+    def deploy(fee: int, version: int = 1) -> App:
+        balance = Reducer(int, lambda total, cents: total + cents - fee, int, snapshot_every=1, version=version)
+        return release(state=balance)
+
+    app = deploy(fee=0)
+    for account in ("ann", "bob"):
+        app.journal.append(account, 10, op_id="1")
+
+    (finding,) = deploy(fee=1).check()
+    assert "increase the reducer's version" in finding.problem
+    assert kinds(deploy(fee=1), events=False) == []
+    assert kinds(deploy(fee=1, version=2)) == []
