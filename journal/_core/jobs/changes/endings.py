@@ -26,7 +26,8 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
         failures: The new count, or `None` to keep it.
         is_settled: Whether every effect of the job is known to have a final outcome.
         used_values: The positions of the delivered values that cannot end a wait. See `Inbox.used`.
-        has_used_reservations: Whether the execution made the limited call for which the job was woken.
+        has_used_reservations: Whether the execution made the limited call for which the job was woken, or has left
+            it to another worker. Otherwise the room that was reserved for that call is freed.
         restored_at: As in `Write`. If a failover has lost commits, the ending is refused, and `rescue` releases the job.
         new_wait: The first record of the wait at which the execution has ended, if it is not stored yet.
     """
