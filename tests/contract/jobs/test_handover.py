@@ -102,6 +102,32 @@ def test_job_comes_back_if_the_worker_that_declares_its_fields_cannot_decode_it(
         wait_until(lambda: status(job) == COMPLETED)
 
 
+def test_job_that_was_woken_for_a_limit_takes_its_turn_to_the_other_worker(cluster: Site) -> None:
+    def release(order_type: Any) -> tuple[App, Any]:
+        app = cluster.start()
+
+        @app.effect(limit=app.limit("bank", rate=(1, 60)))
+        def charge(cents: int) -> None: ...
+
+        @app.handler
+        def bill(order: order_type) -> None:
+            charge(order.cents)
+
+        return app, bill
+
+    order = model("struct", "Order", cents=int, coupon=int)
+    old, _ = release(model("struct", "Order", cents=int))
+    new, bill = release(order)
+    jobs = bill.submit_all([(name, order(1000, 300)) for name in "abc"])
+    new.recover()
+    with busy_worker(new) as resume:
+        cluster.clock.advance(61)
+        old.recover()
+        assert [status(job) for job in jobs] == [COMPLETED, ("pending", None), ("waiting", "limit")]
+        resume.set()
+        jobs[1].result(TIMEOUT_SECONDS)
+
+
 def approving(site: Site, answers: Any, errors: list[BaseException], *, is_broken: bool = False) -> tuple[App, Any]:
     app = site.start()
     app.on_error(lambda error, _: errors.append(error))
@@ -217,6 +243,16 @@ def test_unknown_event_goes_to_the_new_worker_although_old_ones_started_later(cl
             resume_first.set()
             resume.set()
             job.result(TIMEOUT_SECONDS)
+
+
+def test_worker_resumes_a_job_that_was_parked_while_its_process_was_starting(cluster: Site) -> None:
+    new, work = selling(cluster.start, Sold | Returned)
+    new.journal.append("stock", Returned(), op_id="1")
+    job = work.submit(id="1")
+    old, _ = selling(cluster.start, Sold)
+    assert old.recover().parked == 1
+    with new.worker():
+        wait_until(lambda: status(job) == COMPLETED)
 
 
 def test_job_is_parked_once_every_worker_has_met_the_unknown_event(cluster: Site) -> None:
