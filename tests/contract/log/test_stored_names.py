@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, make_dataclass
 from typing import Any, Literal, Union
 
+import attrs
 import msgspec
 import pydantic
 import pytest
@@ -180,3 +181,32 @@ def test_classes_with_one_name_are_stored_under_their_qualified_names(open_journ
 def test_classes_with_one_qualified_name_are_refused(open_journal: Open) -> None:
     with pytest.raises(TypeError, match=r"Created; rename one.*upcast"):
         open_journal(operation=make_dataclass("Created", [("order", int)]) | make_dataclass("Created", [("user", int)]))
+
+
+def created(kind: str, scope: str, **defaults: Any) -> Any:
+    """Return a class `Created` that is nested in `scope`."""
+    bases = {"struct": (msgspec.Struct,), "pydantic": (pydantic.BaseModel,)}.get(kind, ())
+    annotations = {name: type(value) for name, value in defaults.items()}
+    body = {"__module__": __name__, "__qualname__": f"{scope}.Created", "__annotations__": annotations, **defaults}
+    metaclass: Any = type(bases[0]) if bases else type
+    cls = metaclass("Created", bases, body)
+    if bases:
+        return cls
+    return dataclass(cls) if kind == "dataclass" else attrs.define(cls)
+
+
+@pytest.mark.parametrize("kind", ["struct", "dataclass", "attrs", "pydantic"])
+def test_event_that_fits_an_added_class_of_its_name_needs_an_upcast(open_journal: Open, kind: str) -> None:
+    old = created(kind, "Order", number=0)
+    with open_journal(operation=old | Noted) as j:
+        j.append("ann", old(number=7), op_id="1")
+    order = created(kind, "Order", number=0, note="")
+    alike = created(kind, "User", number=0)
+    different = created(kind, "Shop", city="")
+
+    with pytest.raises(InvalidOperationError, match=r"ambiguous.*upcast=\{'Created'"):
+        read(open_journal, order | alike | Noted)
+
+    upcast = {"Created": lambda event: order(number=event["number"])}
+    assert read(open_journal, order | alike | Noted, upcast=upcast) == [order(number=7)]
+    assert read(open_journal, order | different | Noted) == [order(number=7)]
