@@ -144,4 +144,4 @@ def test_check_reads_the_events_but_not_as_jobs(path: Path) -> None:
 
     new, _ = release(make_dataclass("Paid", [("amount", int, 0)]))
     assert [finding.kind for finding in new.check()] == ["misread", "dropped"]
-    assert [finding.kind for finding in app.check(events=False)] == ["misread"]
+    assert [finding.kind for finding in new.check(events=False)] == ["misread"]
