@@ -95,6 +95,7 @@ nav:
       - examples/index.md
   - Running in production:
       - production/deploy.md
+      - production/change.md
       - production/postgres.md
       - production/security.md
       - production/observe.md
