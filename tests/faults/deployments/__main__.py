@@ -1,0 +1,92 @@
+"""Deploy each change by stop and start, rolling and with a rollback, and count the outcomes."""
+
+import argparse
+import contextlib
+import gc
+import os
+import secrets
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+import journal
+from tests.faults.deployments.campaign import WAYS, Deployment, Outcome
+from tests.faults.deployments.changes import HURRIED, SAFE, Change
+from tests.support.migration import COMMITS, ROOT
+from tests.support.postgres import Cluster, cluster_root, sql, with_schema
+
+LIBRARY = Path(journal.__file__).resolve().parents[1]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.deployments", description=__doc__)
+    parser.add_argument("store", choices=["lmdb", "postgres"])
+    parser.add_argument("--library", choices=["0.6"], help="take the library from the Git history, and only count")
+    parser.add_argument("--server", help="the URL of a PostgreSQL server to use instead of a new one")
+    parser.add_argument("--change", action="append", choices=[change.name for change in HURRIED + SAFE], metavar="NAME")
+    parser.add_argument("--way", action="append", choices=WAYS)
+    options = parser.parse_args()
+    if options.library and LIBRARY == ROOT:
+        return run_with_library(options.library)
+
+    print("library:", LIBRARY)
+    gc.freeze()  # Otherwise each child's collector copies the pages that it shares with this process.
+    with cluster_root():
+        server = None
+        if options.store == "postgres":
+            server = options.server or start_server()
+        failures = run("hurried changes", HURRIED, server, options)
+        if options.library:
+            return 0  # The expected outcomes and the safe ways are those of the checkout.
+        failures += run("safe ways", SAFE, server, options)
+    print("\n".join(failures) or "all outcomes are as expected")
+    return 1 if failures else 0
+
+
+def run_with_library(release: str) -> int:
+    with tempfile.TemporaryDirectory() as directory:
+        archive = subprocess.check_output(["git", "archive", COMMITS[release], "journal", "recovery"], cwd=ROOT)
+        subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join([directory, str(ROOT)])}
+        command = [sys.executable, "-m", "tests.faults.deployments", *sys.argv[1:]]
+        return subprocess.call(command, cwd=directory, env=environment)
+
+
+def start_server() -> str:
+    cluster = Cluster()
+    cluster.start()
+    return cluster.url
+
+
+def run(title: str, changes: list[Change], server: str | None, options: argparse.Namespace) -> list[str]:
+    """Print the outcomes of the selected changes, and describe those that are not as expected."""
+    counts: Counter[Outcome] = Counter()
+    failures = []
+    for change in changes:
+        if options.change and change.name not in options.change:
+            continue
+        results = [deploy(change, way, server) for way in options.way or WAYS]
+        outcomes = [outcome for outcome, _ in results]
+        counts.update(outcomes)
+        print(f"{change.name:52}", *(f"{outcome.name.lower():9}" for outcome in outcomes), flush=True)
+        worst, details = max(results)
+        if worst is not change.worst:
+            failures.append(f"{change.name}: {worst.name}, expected {change.worst.name}: {details[:3]}")
+    print(f"{title}:", ", ".join(f"{outcome.name.lower()} {counts[outcome]}" for outcome in Outcome))
+    return failures
+
+
+def deploy(change: Change, way: str, server: str | None) -> tuple[Outcome, list[str]]:
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), Deployment() as deployment:
+        os.environ["SHOP_JOURNAL"] = "shop.journal"
+        if server:
+            schema = f"shop_{secrets.token_hex(6)}"
+            os.environ["SHOP_JOURNAL"] = with_schema(server, schema)
+            deployment.callback(sql, server, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+        return deployment.run(change.sources(), way), deployment.details
+
+
+if __name__ == "__main__":
+    sys.exit(main())

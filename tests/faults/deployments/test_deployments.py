@@ -1,0 +1,50 @@
+"""The guide's changes and safe ways, each with a rollback. `python -m tests.faults.deployments` runs all changes."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.faults.deployments.campaign import Outcome
+from tests.faults.deployments.changes import HURRIED, SAFE
+from tests.support.migration import ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
+
+
+def guide_table() -> dict[str, Outcome]:
+    guide = (ROOT / "docs/production/change.md").read_text()
+    section = guide.partition("## Find your change")[2].partition("\n## ")[0]
+    _header, *rows = re.findall(r"^\| ([^|]+) \| (\w+)", section, re.MULTILINE)
+    return {name: Outcome[outcome.upper()] for name, outcome in rows}
+
+
+def campaign(names: list[str], *arguments: str) -> None:
+    """Run the campaign in a new process, which has no threads and so can fork."""
+    command = [sys.executable, "-m", "tests.faults.deployments", *arguments]
+    subprocess.run(command + [f"--change={name}" for name in names], cwd=ROOT, check=True)
+
+
+def test_changes_end_as_the_guide_states() -> None:
+    table = guide_table()
+    assert table
+    assert table == {change.name: change.worst for change in HURRIED if change.name in table}
+    campaign(list(table), "lmdb", "--way=rollback")
+
+
+def test_safe_ways_survive_a_rollback() -> None:
+    campaign([change.name for change in SAFE], "lmdb", "--way=rollback")
+
+
+def test_old_and_new_workers_run_side_by_side_on_postgres(postgres_server: str) -> None:
+    names = ["Rename an event's nested field", "New tag for a renamed field", "Union with a new input class"]
+    campaign(names, "postgres", "--way=rolling", f"--server={postgres_server}")
+
+
+def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
+    limits = " ".join((ROOT / "docs/guarantees.md").read_text().split())
+    for change in HURRIED:
+        if change.worst is Outcome.WRONG:
+            assert change.limit, change.name
+            assert change.limit in limits, change.name
