@@ -210,3 +210,52 @@ def test_event_that_fits_an_added_class_of_its_name_needs_an_upcast(open_journal
     upcast = {"Created": lambda event: order(number=event["number"])}
     assert read(open_journal, order | alike | Noted, upcast=upcast) == [order(number=7)]
     assert read(open_journal, order | different | Noted) == [order(number=7)]
+
+
+class Invoice:
+    class Sent(msgspec.Struct, omit_defaults=True):
+        number: int
+        kind: Literal["invoice"] = "invoice"
+
+
+class Parcel:
+    class Sent(msgspec.Struct):
+        number: int
+        kind: Literal["parcel"] = "parcel"
+
+
+def test_class_that_omits_its_discriminator_can_share_its_name(open_journal: Open) -> None:
+    events = Invoice.Sent | Parcel.Sent | Noted
+    with open_journal(operation=events) as j:
+        j.append("ann", Invoice.Sent(7), op_id="1")
+
+    assert read(open_journal, events) == [Invoice.Sent(7)]
+
+
+def test_event_without_a_class_name_is_read_as_the_closest_class(open_journal: Open) -> None:
+    order = created("struct", "Order", number=0)
+    with open_journal(operation=order) as j:
+        j.append("ann", order(7), op_id="1")
+
+    assert read(open_journal, order | created("struct", "User", number=0, note=""), check_types="off") == [order(7)]
+
+
+def test_error_for_an_ambiguous_result_does_not_advise_an_upcast(open_journal: Open) -> None:
+    order = created("struct", "Order", number=0)
+    j = open_journal()
+    j.step("create", lambda: order(7), returns=order | Noted)
+    results = created("struct", "Order", number=0, note="") | created("struct", "User", number=0, note="")
+
+    with pytest.raises(TypeError, match="ambiguous") as raised:
+        j.step("create", lambda: order(7), returns=results)
+    assert "upcast" not in str(raised.value)
+
+
+def test_event_from_before_its_namesakes_had_a_discriminator_needs_an_upcast(open_journal: Open) -> None:
+    old = make_dataclass("Sent", [("number", int)])
+    with open_journal(operation=old | Noted) as j:
+        j.append("ann", old(7), op_id="1")
+    letter = make_dataclass("Sent", [("number", int), ("kind", Literal["letter"], "letter")])
+
+    with pytest.raises(InvalidOperationError, match=r"ambiguous.*upcast=\{'Sent'"):
+        read(open_journal, letter | Parcel.Sent | Noted)
