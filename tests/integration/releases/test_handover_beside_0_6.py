@@ -96,3 +96,46 @@ def test_worker_of_0_6_gets_only_the_job_that_would_be_parked(old: Version06) ->
         assert free.result(TIMEOUT_SECONDS) == 0
         old.run("stack.close()")
     old.check_journal()
+
+
+ONBOARDING = """
+j.close()
+app = journal.App(location)
+
+@app.effect(match=["to"])
+def mail(to: str, text: str) -> None: ...
+
+@app.handler
+def onboard(change: str) -> None:
+    mail("ann", "welcome")
+    app.wait_for("confirmed")
+
+jobs = [onboard.submit(change, id=change) for change in ("inserted", "removed", "reworded")]
+app.recover()
+for job in jobs:
+    job.deliver("confirmed", True)
+j = app.journal
+"""
+
+
+def test_job_that_0_6_started_is_parked_only_if_a_matched_call_has_moved(old: Version06) -> None:
+    old.run(ONBOARDING)
+    texts = {"inserted": ["terms", "welcome"], "removed": [], "reworded": ["hello"]}
+    sent = []
+    with closing(journal.App(old.location)) as app:
+
+        @app.effect(match=["to"])
+        def mail(to: str, text: str) -> None:
+            sent.append(text)
+
+        @app.handler
+        def onboard(change: str) -> None:
+            for text in texts[change]:
+                mail("ann", text)
+            app.wait_for("confirmed")
+            mail("ann", f"bye, {change}")
+
+        app.recover()
+        assert [onboard.job(change).info().reason for change in texts] == ["diverged", "diverged", None]
+    assert sent == ["bye, reworded"]
+    old.check_journal()
