@@ -184,6 +184,7 @@ class PlainPython:
         provider = SimpleNamespace(request=self._request, work=lambda _: None)
         names: dict[str, Any] = {**IMPORTS, "app": app, "provider": provider, "release": Release(has_schedule=False)}
         names["audit"] = SimpleNamespace(connect=None, note_result=lambda *_: None)
+        names["chance"] = random.Random(application.seed)
         self._names = names
         exec(declarations(application), names)
         for event in application.events:

@@ -45,8 +45,12 @@ FEATURES: Final = {
     "read model": 0.4,
 }
 """The probability of each feature."""
+MATCH_PROBABILITY: Final = 0.4
+"""`match=` is added last, so that it changes nothing else in the application of a seed."""
 NEED_A_TRUE_CLOCK: Final = {"retry after", "debounce", "deadlines", "sleeps"}
 """These store a deadline, which rightly stays where a wrong clock has put it."""
+WORDINGS: Final = (1, 2, 2, 3, 1_000_000)
+"""An argument outside `match=` is constant, often has an earlier value again, or differs in each execution."""
 CUSTOMERS: Final = ("ann", "ann", "bob", "bob", "eve")
 
 
@@ -95,6 +99,8 @@ class Generator:
             events += maker()
         if self.random.random() < 0.3:  # The first jobs meet the last event too.
             events += self._submit()
+        if self.random.random() < MATCH_PROBABILITY:
+            self._add_match()
         return Application(
             self.seed,
             (*self.call_limits, *self.handler_limits),
@@ -107,6 +113,16 @@ class Generator:
             is_async=self.random.random() < 0.1,
             has_read_model="read model" in self.features,
         )
+
+    def _add_match(self) -> None:
+        """Give the effects `match=`, and repeat a call in each handler, so that only their order tells two calls apart."""
+        names = {each.name for each in self.callees if not each.is_step and not each.is_once_per_customer}
+        for index, callee in enumerate(self.callees):
+            if callee.name in names:
+                self.callees[index] = replace(callee, wordings=self.choose(WORDINGS))
+        for index, handler in enumerate(self.handlers):
+            if calls := [action for action in handler.body if action.target in names]:
+                self.handlers[index] = replace(handler, body=(*handler.body, self.choose(calls)))
 
     def _has(self, feature: str, probability: float = 0.6) -> bool:
         return feature in self.features and self.random.random() < probability

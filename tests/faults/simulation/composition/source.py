@@ -71,6 +71,7 @@ class Callee(Data, frozen=True):
         seconds: How long a request takes.
         retry_after: The delay with which the provider refuses the first request for the customer "bob".
         is_fragile: Whether it has one attempt, which fails during an outage.
+        wordings: If not 0, it has `match=`, and each execution chooses its unmatched argument from this many values.
     """
 
     name: str
@@ -81,6 +82,7 @@ class Callee(Data, frozen=True):
     seconds: int = 0
     retry_after: int = 0
     is_fragile: bool = False
+    wordings: int = 0
 
 
 class Action(Data, frozen=True):
@@ -141,7 +143,7 @@ class Application(Data, frozen=True):
 
 
 def declarations(application: Application) -> str:
-    """Return the module that each process runs. It is given `app`, `provider`, `audit` and its `release`."""
+    """Return the module that each process runs. It is given `app`, `provider`, `audit`, `chance` and its `release`."""
     parts = ["\n".join(map(_limit, application.limits))]
     parts += [_callee(application, callee) for callee in application.callees]
     parts += [_handler(application, handler) for handler in application.handlers]
@@ -185,13 +187,17 @@ def _callee(application: Application, callee: Callee) -> str:
         limit=_uses(callee.limits, application, "lambda customer: customer"),
         idempotent=application.is_idempotent and not callee.is_step,
         retry=callee.is_fragile and "Retry(attempts=1)",
+        match=callee.wordings and ["customer", "job"],
     )
+    parameters = "customer: str, job: str"
+    if callee.wordings:
+        parameters += ", wording: int"
     body = []
     if callee.seconds:
         body.append(f"{wait}provider.work{suffix}({callee.seconds})")
     lines = [
         f"@app.{'step' if callee.is_step else 'effect'}({options})",
-        f"{define} {callee.name}(customer: str, job: str) -> {'str' if callee.has_result else None}:",
+        f"{define} {callee.name}({parameters}) -> {'str' if callee.has_result else None}:",
         f"    with provider.request({callee.name!r}, customer, job):",
         *(f"        {line}" for line in body or ["pass"]),
     ]
@@ -235,7 +241,9 @@ def _handler(application: Application, handler: Handler) -> str:
 def _action(application: Application, action: Action, name: str) -> list[str]:
     _, wait, suffix = _syntax(application)
     if action.kind == "call":
-        return [f"seen.append({wait}{action.target}(order.customer, order.id))"]
+        (callee,) = (each for each in application.callees if each.name == action.target)
+        wording = f", chance.randrange({callee.wordings})" if callee.wordings else ""
+        return [f"seen.append({wait}{action.target}(order.customer, order.id{wording}))"]
     if action.kind == "sleep":
         return [f"{wait}app.sleep{suffix}({name!r}, {action.seconds})"]
     if action.kind == "message":

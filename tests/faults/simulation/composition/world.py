@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import random
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from types import SimpleNamespace
@@ -93,6 +94,7 @@ class AppProcess(Process):
         provider = SimpleNamespace(request=self._request, work=world.sleep, work_async=asyncio.sleep)
         self.names: dict[str, Any] = {**IMPORTS, "app": self.app, "provider": provider, "release": release}
         self.names["audit"] = world.rules.events
+        self.names["chance"] = random.Random(f"{application.seed} {self.owner}")
         exec(world.code, self.names)
         for callee in application.callees:
             self.names[callee.name] = self._noting(callee.name, self.names[callee.name])
@@ -118,11 +120,11 @@ class AppProcess(Process):
         self._stack.close()
         self.app.close()
 
-    def _noting(self, name: str, function: Callable[[str, str], Any]) -> Callable[[str, str], Any]:
-        def call(customer: str, job: str) -> Any:
+    def _noting(self, name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+        def call(customer: str, job: str, *wording: int) -> Any:
             if not self.is_killed:
                 self.sim.rules.note_call(name, job)
-            return function(customer, job)
+            return function(customer, job, *wording)
 
         return call
 
