@@ -11,7 +11,7 @@ import msgspec
 import pydantic
 import pytest
 
-from journal import App, Reducer
+from journal import App, Reducer, Retry
 from tests.support.service import COMPLETED, Site, status
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -74,8 +74,8 @@ def test_job_goes_to_the_worker_that_declares_a_nested_field(cluster: Site, kind
         else:
             bill.submit(order, id="1")
         assert old.recover().completed == 0
-        resume.set()
         (job,) = new.jobs(handler="bill")
+        resume.set()
         assert bill.job(job.id).result(TIMEOUT_SECONDS) == "new"
 
 
@@ -263,3 +263,123 @@ def test_job_is_parked_once_every_worker_has_met_the_unknown_event(cluster: Site
     with first.worker(), second.worker():
         job = work.submit(id="1")
         wait_until(lambda: status(job) == ("parked", "code-changed"))
+
+
+@pytest.mark.parametrize("is_computed", [False, True])
+def test_field_that_is_upcast_or_computed_does_not_count_as_ignored(cluster: Site, is_computed: bool) -> None:
+    class Order(pydantic.BaseModel):
+        cents: int
+
+        if is_computed:
+
+            @pydantic.computed_field
+            def tax(self) -> int:
+                return 0
+
+    old_order = model("pydantic", "Order", cents=int, tax=int)
+    old, _ = billing(cluster, old_order, "old", is_reaction=True)
+    upcast = {} if is_computed else {None: lambda event: {"cents": event["cents"]}}
+    new = cluster.start(operation=Order, upcast=upcast)
+
+    @new.handler(on=Order)
+    def bill(event: Any) -> None: ...
+
+    with busy_worker(old):
+        old.journal.append("orders", old_order(cents=1000, tax=190), op_id="1")
+        assert new.recover().completed == 1
+
+
+def test_job_stays_if_its_worker_reads_every_field(cluster: Site) -> None:
+    order = model("struct", "Order", cents=int)
+    old, bill = billing(cluster, order, "old")
+    new, _ = billing(cluster, model("struct", "Order", cents=int, coupon=int), "new")
+
+    with busy_worker(new):
+        bill.submit(order(1000), id="1")
+        assert old.recover().completed == 1
+
+
+def test_check_reports_a_divergence_although_another_worker_could_take_the_job(cluster: Site) -> None:
+    def release(order_type: Any, text: str) -> tuple[App, Any]:
+        app = cluster.start()
+        mail = cluster.effect("mail")
+
+        @app.handler
+        def bill(order: order_type) -> None:
+            mail(text)
+            app.wait_for("paid")
+
+        return app, bill
+
+    order = model("struct", "Order", cents=int, coupon=int)
+    old, bill = release(order, "please pay")
+    bill.submit(order(1000, 300), id="1")
+    old.recover()
+    new, _ = release(model("struct", "Order", cents=int), "pay now")
+
+    with busy_worker(old):
+        assert any("'mail'" in str(finding) for finding in new.check())
+
+
+def test_job_that_has_used_its_attempts_is_not_handed_over(cluster: Site) -> None:
+    def bill() -> None:
+        raise KeyError
+
+    first, second = cluster.start(), cluster.start()
+    first.handler(bill)
+    handler = second.handler(retry=Retry(attempts=1))(bill)
+
+    with busy_worker(first):
+        handler.submit(id="1")
+        assert second.recover().parked == 1
+
+
+@pytest.mark.parametrize(
+    "change, expected",
+    [
+        ("fails before reading", ("waiting", "message")),
+        ("diverges", ("waiting", "message")),
+        ("completes", COMPLETED),
+        ("fails after reading", ("parked", "retries-exhausted")),
+    ],
+)
+def test_worker_hands_a_message_back_only_if_its_replay_fails(cluster: Site, change: str, expected: Any) -> None:
+    def release(change: str) -> tuple[App, Any]:
+        app = cluster.start()
+        mail = cluster.effect("mail")
+
+        @app.handler(retry=Retry(attempts=1))
+        def approve() -> None:
+            mail(change == "diverges")
+            if change == "fails before reading":
+                raise KeyError
+            if change != "completes":
+                app.wait_for("answer", returns=str if change else bool)
+                raise KeyError
+
+        return app, approve
+
+    old, approve = release("")
+    new, _ = release(change)
+    with busy_worker(new) as resume:
+        job = approve.submit(id="1")
+        job.deliver("answer", "perhaps")
+        old.recover()
+        with old.worker():
+            resume.set()
+            wait_until(lambda: status(job) == expected)
+
+
+def test_reaction_stays_if_another_worker_has_the_field_only_in_an_unlisted_type(cluster: Site) -> None:
+    order = msgspec.defstruct("Order", [("cents", int)], tag=True)
+    newest_order = msgspec.defstruct("Order", [("cents", int), ("coupon", int)], tag=True)
+    gift = msgspec.defstruct("Gift", [("coupon", int)], tag=True)
+    old, _ = billing(cluster, order, "old", is_reaction=True)
+    new = cluster.start(operation=order | gift)
+
+    @new.handler(on=order)
+    def bill(event: Any) -> None: ...
+
+    with busy_worker(new):
+        cluster.start(operation=newest_order).journal.append("orders", newest_order(1000, 300), op_id="1")
+        assert old.recover().completed == 1
