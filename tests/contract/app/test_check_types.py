@@ -15,6 +15,7 @@ Release = Callable[..., App]
 
 Order = dataclass("Order", discount=(int, 0))
 Renamed = dataclass("Order", rebate=(int, 0))
+Purchase = dataclass("Purchase", rebate=(int, 0))
 
 
 @pytest.fixture
@@ -43,11 +44,11 @@ def kinds(app: App, **options: Any) -> list[str | None]:
     return [finding.kind for finding in app.check(**options)]
 
 
-@pytest.mark.parametrize("name", ["Order", "Purchase"])
-def test_renamed_field_of_an_input_is_reported_and_refused(release: Release, name: str) -> None:
+@pytest.mark.parametrize("new", [Renamed, Purchase, Purchase | dataclass("Gift", to=str)])
+def test_renamed_field_of_an_input_is_reported_and_refused(release: Release, new: Any) -> None:
     billing(release(), Order).submit(Order(discount=300), id="1")
     app = release()
-    billing(app, dataclass(name, rebate=(int, 0)))
+    billing(app, new)
 
     assert kinds(app, events=False) == ["misread"]
     with pytest.raises(TypeError, match=r"input of 'bill'.*loses 'discount' and gains 'rebate'.*a union"):

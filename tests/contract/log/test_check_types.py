@@ -127,6 +127,14 @@ def test_renamed_attribute_that_still_reads_its_stored_name_is_not_refused(deplo
     deploy(pydantic_model("Sold", rebate=(int, pydantic.Field(0, validation_alias="discount"))))
 
 
+def test_list_can_become_a_root_model(deploy: Deploy) -> None:
+    class Line(pydantic.BaseModel):
+        discount: int = 0
+
+    deploy(pydantic_model("Sold", lines=list[Line]), {"lines": []})
+    deploy(pydantic_model("Sold", lines=pydantic.RootModel[list[Line]]))
+
+
 def test_added_removed_and_reordered_fields_and_their_rollbacks_start(deploy: Deploy) -> None:
     releases = [
         Sold,
