@@ -184,9 +184,11 @@ def test_key_of_another_request_raises_identity_conflict(j: Journal, monkeypatch
             j.execute(deposit, account, [1], key="r1", actor=actor)
     for attribute in ("__module__", "__qualname__"):
         with monkeypatch.context() as patch:
-            patch.setattr(deposit, attribute, "other")
+            renamed = deposit
+            patch.setattr(renamed, attribute, "other")
+            patch.delitem(globals(), "deposit")  # The old name would count as an alias.
             with pytest.raises(IdentityConflictError):
-                j.execute(deposit, "ann", [1], key="r1")
+                j.execute(renamed, "ann", [1], key="r1")
 
     assert j.head() == 2
 
