@@ -204,8 +204,11 @@ def test_event_that_fits_an_added_class_of_its_name_needs_an_upcast(open_journal
     alike = created(kind, "User", number=0)
     different = created(kind, "Shop", city="")
 
-    with pytest.raises(InvalidOperationError, match=r"ambiguous.*upcast=\{'Created'"):
+    with pytest.raises(InvalidOperationError, match=r"ambiguous.*\{\*\*old, '\$type': NAME\}.*right for the event$"):
         read(open_journal, order | alike | Noted)
+
+    advised = {"Created": lambda old: {**old, "$type": f"{__name__}.Order.Created"}}
+    assert read(open_journal, order | alike | Noted, upcast=advised) == [order(number=7)]
 
     upcast = {"Created": lambda event: order(number=event["number"])}
     assert read(open_journal, order | alike | Noted, upcast=upcast) == [order(number=7)]
