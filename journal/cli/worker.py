@@ -91,16 +91,16 @@ def check(
     """
     app = import_app(target)
     with handle_errors(TypeError), app._checking() as session:  # noqa: SLF001 - `App.check` has one progress bar
+        review = session.handle.type_check.review()
         with progress("replaying jobs", hidden=as_json) as on_progress:
-            findings = checking.check(session, on_progress)
+            findings = checking.check(session, review, on_progress)
         if not no_events:
             with progress("reading events", hidden=as_json) as on_progress:
-                findings += checking.check_events(session, on_progress)
+                findings += checking.check_events(session, review, on_progress)
             with progress("replaying snapshots", hidden=as_json) as on_progress:
                 findings += checking.check_snapshots(session, on_progress)
-        notes = session.handle.type_check.review().added_fields
     if not as_json:
-        for note in dict.fromkeys(notes):
+        for note in dict.fromkeys(review.added_fields):
             print_line(f"note: {note}")
     if as_json:
         for finding in findings:
