@@ -3,13 +3,13 @@
 import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, TypedDict
 
 import msgspec
 import pytest
 
 from journal import App, Reducer
-from tests.support.models import LIBRARIES, dataclass, struct
+from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct
 
 Release = Callable[..., App]
 
@@ -82,6 +82,64 @@ def test_union_renames_the_field_of_an_input(release: Release, model: Any) -> No
     bill = billing(app, new)
     app.recover()
     assert bill.job("new").result() == "NewOrder(rebate=5)"
+
+
+def typed_dict(name: str, **fields: Any) -> Any:
+    declare: Any = TypedDict
+    return declare(name, fields, total=False)
+
+
+def cart(line: Any, model: Any = pydantic_model) -> Any:
+    return model("Cart", lines=(list[line] | None, None))
+
+
+Terms = typed_dict("Terms", kind=Literal["a"], discount=int)
+NewTerms = typed_dict("NewTerms", kind=Literal["a"], rebate=int)
+Line = pydantic_model("Line", cents=int, discount=(int, 0))
+NewLine = pydantic_model("NewLine", cents=int, rebate=int)
+
+
+@pytest.mark.parametrize(
+    "old, new",
+    [
+        (Terms, Terms | NewTerms),
+        (Terms, Terms | Purchase),
+        (cart(Terms, dataclass), cart(Terms | NewTerms, dataclass)),
+        (cart(Line), cart(Line | NewLine)),
+    ],
+)
+def test_rename_by_a_union_without_stored_names_is_refused(release: Release, old: Any, new: Any) -> None:
+    billing(release(), old).submit({}, id="1")
+    app = release()
+    billing(app, new)
+
+    with pytest.raises(TypeError, match=r"would read as (Terms|Line), loses 'discount'.* and gains 'rebate'"):
+        app.recover()
+    billing(release(check_types="warn"), new).submit({}, id="2")
+    billing(release(), old).submit({}, id="3")
+    billing(release(), new).submit({}, id="4")
+
+
+@pytest.mark.parametrize(
+    "old, new",
+    [
+        pytest.param(Terms, Terms | typed_dict("Gift", kind=Literal["b"], to=str), id="discriminator"),
+        pytest.param(Terms, Terms | list[NewTerms], id="list"),  # type: ignore[valid-type]  # declared at run time
+        pytest.param(cart(Line), cart(Line | list[NewLine] | tuple[int, ...]), id="nested list"),  # type: ignore[valid-type]  # declared at run time
+        pytest.param(cart(Line), cart(Line | pydantic_model("Gift", to=str)), id="missing required field"),
+        pytest.param(cart(Line), cart(Line | pydantic_model("Noted", __base__=Line, note=str)), id="added field"),
+        pytest.param(cart(Line, dataclass), cart(Line | NewLine, dataclass), id="stored name"),
+        pytest.param(
+            cart(Line | NewLine), cart(Line | pydantic_model("Item", cents=int, rebate=int)), id="renamed class"
+        ),
+    ],
+)
+def test_union_can_gain_a_class_that_renames_no_field(release: Release, old: Any, new: Any) -> None:
+    billing(release(), old).submit({}, id="1")
+    app = release()
+    billing(app, new)
+
+    app.recover()
 
 
 def test_input_can_change_once_its_jobs_have_finished(release: Release) -> None:
