@@ -103,6 +103,27 @@ def test_new_calls_do_not_overtake_waiting_ones(site: Site, app: App) -> None:
     assert site.done == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.parametrize("busy_seconds,order", [(4, ["ann-2", "ann-3"]), (6, ["ann-3", "ann-2"])])
+def test_limit_keeps_room_for_five_seconds_if_the_worker_is_busy(
+    site: Site, busy_seconds: int, order: list[str]
+) -> None:
+    app = site.deploy(concurrency=1)
+    limit = app.limit("customer", rate=(1, 10))
+
+    @app.handler(limit=limit.by(lambda name: name.partition("-")[0]))
+    def work(name: str) -> None:
+        site.done.append(name)
+        if name == "eve":
+            site.clock.advance(busy_seconds)
+
+    work.submit_all((name, name) for name in ("ann-1", "ann-2"))
+    site.recover()
+    work.submit_all((name, name) for name in ("eve", "ann-3"))
+    site.clock.advance(10)
+    site.run()
+    assert site.done == ["ann-1", "eve", *order]
+
+
 def test_limit_counts_attempts_and_lookups_but_not_replays(site: Site, app: App) -> None:
     answers = Stub(TimeoutError(), NotPerformed(), "sent")
 

@@ -10,7 +10,6 @@ from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUG
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.composition.equivalences import check
-from tests.faults.simulation.composition.rules import BrokenRuleError
 from tests.faults.simulation.composition.source import Action, Application, Callee, Event, Handler, Limit, Order
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
@@ -27,8 +26,6 @@ WORKLOADS: Final = {
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60, ConsumerSimulation: 40, JobSimulation: 120}
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
-OVERTAKING_SEED: Final = 101
-"""This application shows a known defect, and has a test of its own."""
 APPLICATIONS: Final = 140
 
 
@@ -67,8 +64,6 @@ def test_same_seed_gives_same_trace(workload: type[Simulation]) -> None:
 @pytest.mark.parametrize("block", range(BLOCKS))
 def test_generated_applications_break_no_rule(block: int) -> None:
     for seed in range(block, APPLICATIONS, BLOCKS):
-        if seed == OVERTAKING_SEED:
-            continue
         if report := campaign.report(seed):
             pytest.fail(report, pytrace=False)
 
@@ -117,8 +112,3 @@ def test_failure_is_reduced_to_a_test_that_fails_until_the_bug_is_fixed(monkeypa
             test()
 
     test()
-
-
-@pytest.mark.xfail(raises=BrokenRuleError, reason="a newer job overtakes it if the worker stays busy, as in 0.6")
-def test_job_that_was_woken_for_a_rate_starts_before_a_newer_one() -> None:
-    check(*campaign.case(OVERTAKING_SEED))

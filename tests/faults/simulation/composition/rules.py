@@ -39,6 +39,8 @@ PATIENCE_SECONDS: Final = 2
 """Work that could start does so within this time. It takes a poll to wake a job, and another to claim it."""
 NOTICE_SECONDS: Final = 6
 """Within this time, workers notice that another has died, and capacity that was set aside for a job is used or free."""
+RESERVATION_SECONDS: Final = 5
+"""A limit keeps room for a woken job for this long, if its workers are busy."""
 CORRECTION_SECONDS: Final = 30
 """A rate that a wrong clock has counted is corrected at its next use, which can delay a job by this much."""
 
@@ -74,6 +76,7 @@ class Job:
         op_id: Its ID in the journal. That differs from `id` for the job of a reaction.
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
+        woken_at: When it left the line of its handler's limit, if it has been waiting for a worker since then.
         is_counted: Whether its last run ended at the limit of a call, so that its handler's rate ignores the next.
         call: The last effect or step that its handler has called.
         called_at: When it made its first call.
@@ -92,6 +95,7 @@ class Job:
     status: str = "pending"
     reason: str | None = None
     due_at: float | None = None
+    woken_at: float | None = None
     owner: int = 0
     has_started: bool = False
     is_under_way: bool = False
@@ -393,6 +397,8 @@ class Rules:
         if (job.status, job.reason) != (record.status, record.reason):
             self.world.log(f"{job.id} is {record.status} ({record.reason})")
             job.changed_at = self.world.time
+            is_woken = (job.status, job.reason) == ("pending", "limit") and record.status == "pending"
+            job.woken_at = self.world.time if is_woken else None
         if job.status == "running" and record.status != "running":
             job.is_counted = bool(record.reason == "limit" and not record.due_at and job.call and job.call.limits)
         job.status, job.reason, job.owner = record.status, record.reason, record.owner
@@ -468,7 +474,15 @@ class Rules:
                 ready_at = max(self._ready_at(other), self.world.stalled_until) + PATIENCE_SECONDS
                 is_older = other.priority == job.priority and ready_at < job.burst_at and self._stepped_at < 0
                 is_urgent = other.priority > job.priority and ready_at + NOTICE_SECONDS * bool(counts) < self.world.time
-                self.require(not (is_older or is_urgent), "priority and then age order a handler's jobs", job, other)
+                is_first = is_urgent or (is_older and not self._may_pass(job, other))
+                self.require(not is_first, "priority and then age order a handler's jobs", job, other)
+
+    def _may_pass(self, job: Job, older: Job) -> bool:
+        """Return whether `job` was already due when `older` was woken, and the limit no longer keeps room for `older`."""
+        if older.woken_at is None:
+            return False
+        has_expired = older.woken_at + RESERVATION_SECONDS <= self.world.time
+        return has_expired and self._ready_at(job) <= older.woken_at
 
     def _check_line_of_call(self, job: Job, callee: Callee, counts: list[Count]) -> None:
         for other in self.unfinished():
