@@ -12,7 +12,7 @@ from collections import Counter
 from pathlib import Path
 
 import journal
-from tests.faults.deployments.campaign import WAYS, Deployment, Outcome
+from tests.faults.deployments.campaign import WAYS, Deployment, Outcome, concerns
 from tests.faults.deployments.changes import HURRIED, SAFE, Change
 from tests.support.migration import COMMITS, ROOT
 from tests.support.postgres import Cluster, cluster_root, sql, with_schema
@@ -64,15 +64,19 @@ def run(title: str, changes: list[Change], server: str | None, options: argparse
     """Print the outcomes of the selected changes, and describe those that are not as expected."""
     counts: Counter[Outcome] = Counter()
     failures = []
+    ways = options.way or WAYS
+    has_all_ways = set(ways) == set(WAYS)
     for change in changes:
         if options.change and change.name not in options.change:
             continue
-        results = [deploy(change, way, server) for way in options.way or WAYS]
+        results = [deploy(change, way, server) for way in ways]
         outcomes = [outcome for outcome, _ in results]
         counts.update(outcomes)
         print(f"{change.name:52}", *(f"{outcome.name.lower():9}" for outcome in outcomes), flush=True)
         worst, details = max(results)
-        if worst is not change.worst:
+        # The worst outcome may need a way that was not selected.
+        is_expected = worst is change.worst if has_all_ways else worst <= change.worst
+        if not is_expected:
             failures.append(f"{change.name}: {worst.name}, expected {change.worst.name}: {details[:3]}")
     print(f"{title}:", ", ".join(f"{outcome.name.lower()} {counts[outcome]}" for outcome in Outcome))
     return failures
@@ -85,7 +89,11 @@ def deploy(change: Change, way: str, server: str | None) -> tuple[Outcome, list[
             schema = f"shop_{secrets.token_hex(6)}"
             os.environ["SHOP_JOURNAL"] = with_schema(server, schema)
             deployment.callback(sql, server, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
-        return deployment.run(change.sources(), way), deployment.details
+        outcome = deployment.run(change.sources(), way, change.subject)
+        if change in SAFE:
+            unexpected = [finding for finding in deployment.findings if not concerns(finding, change.subject)]
+            assert not unexpected, f"{change.name}: check fails: {unexpected}"
+        return outcome, deployment.details
 
 
 if __name__ == "__main__":

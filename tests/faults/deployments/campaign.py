@@ -20,19 +20,27 @@ class Outcome(enum.IntEnum):
     WRONG = enum.auto()
 
 
+def concerns(finding: str, subject: str | None) -> bool:
+    return subject is not None and subject in finding
+
+
 class Deployment(contextlib.ExitStack):
-    """The processes and clients of one journal. `details` explains the outcome."""
+    """The processes and clients of one journal. `details` explains the outcome, and `findings` are from `check`."""
 
     def __init__(self) -> None:
         super().__init__()
         self.details: list[str] = []
+        self.findings: list[str] = []
         self._orders: list[str] = []
         self._approved: set[str] = set()
         self._failed_requests: list[tuple[str, str]] = []
         self._right_ledgers: list[Counter[str]] = []
 
-    def run(self, sources: list[str], way: str) -> Outcome:
-        """Deploy the last release over the one before it. Any earlier ones only leave finished orders."""
+    def run(self, sources: list[str], way: str, subject: str | None) -> Outcome:
+        """Deploy the last release over the one before it. Any earlier ones only leave finished orders.
+
+        A finding of `check` counts as a warning only if it contains `subject`.
+        """
         *earlier, old_source, new_source = sources
         for source in earlier:
             process = self._start(source)
@@ -43,14 +51,15 @@ class Deployment(contextlib.ExitStack):
         self._trade(old, worker=old)
 
         checker = self._fork(new_source)
-        findings = checker.call(Release.check)
+        self.findings = checker.call(Release.check)
         checker.stop()
+        is_reported = any(concerns(finding, subject) for finding in self.findings)
 
         if way != "rolling":
             old.stop()
         new = self._fork(new_source, is_first_start=True)
         if refusal := new.call(Release.open):
-            assert findings, f"check has missed a refusal: {refusal}"
+            assert is_reported, f"check has missed a refusal: {refusal}"
             if way != "rolling":
                 old = self._start(old_source)
             self._finish(old)
@@ -75,7 +84,7 @@ class Deployment(contextlib.ExitStack):
             new = self._start(new_source)  # Work may wait for the new code to return.
         self._finish(new)
         outcome = self._judge(new)
-        return Outcome.REPORTED if outcome is Outcome.WRONG and findings else outcome
+        return Outcome.REPORTED if outcome is Outcome.WRONG and is_reported else outcome
 
     def _fork(self, source: str, *, is_first_start: bool = False) -> Process:
         process = Process(f"IS_FIRST_START = {is_first_start}\n{source}")

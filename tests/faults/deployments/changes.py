@@ -20,6 +20,8 @@ class Change:
     """The earlier releases, each as edits of the one before it."""
     limit: str = ""
     """For a change that goes wrong without a warning, the words with which `docs/guarantees.md` admits that."""
+    subject: str | None = None
+    """The words by which a finding of `check` names this change. A safe way without them must pass the check."""
 
     def sources(self) -> list[str]:
         source = Path(__file__).with_name("shop.py").read_text()
@@ -98,6 +100,62 @@ INPUT_UNION = {
     "submit(Order(": "submit(OrderV2(",
     "voucher=200": "credit=200",
 }
+NESTED_CLASSES = """
+@dataclass
+class ExtrasV2:
+    paper: int
+
+@dataclass
+class OrderV2:
+    stream: str
+    price: int
+    extras: ExtrasV2
+    method: Method
+    voucher: int = 0
+"""
+NESTED_UNION = {
+    "class Depot": NESTED_CLASSES + "class Depot",
+    "order: Order": "order: Order | OrderV2",
+    "order.extras.wrapping": "(order.extras.wrapping if isinstance(order, Order) else order.extras.paper)",
+    "Order(stream, 900, Extras(": "OrderV2(stream, 900, ExtrasV2(",
+}
+DICT_HANDLER = """
+class Cart(TypedDict):
+    stream: str
+    voucher: NotRequired[int]
+
+@app.handler
+def fulfil(cart: Cart) -> None:
+    process(Order(cart["stream"], 900, Extras(20), Method.CARD, cart.get("voucher", 0)))
+"""
+DICT_INPUT = {
+    "import Any": "import Any, NotRequired, TypedDict",
+    "@app.handler\ndef fulfil": DICT_HANDLER + "def process",
+    "Order(stream, 900, Extras(20), Method.CARD, voucher=200)": "Cart(stream=stream, voucher=200)",
+}
+SECOND_DICT_HANDLER = """
+from journal.errors import JobNotFoundError
+
+class CartV2(TypedDict):
+    stream: str
+    credit: NotRequired[int]
+
+@app.handler
+def fulfil_v2(cart: CartV2) -> None:
+    process(Order(cart["stream"], 900, Extras(20), Method.CARD, cart.get("credit", 0)))
+
+def job_of(stream: str) -> Any:
+    try:
+        fulfil.job(stream).info()
+    except JobNotFoundError:
+        return fulfil_v2.job(stream)
+    return fulfil.job(stream)
+"""
+NEW_HANDLER = {
+    "fulfil.job(stream)": "job_of(stream)",
+    "fulfil.submit(Cart(stream=stream, voucher=": "fulfil_v2.submit(CartV2(stream=stream, credit=",
+    "HANDLERS = [": SECOND_DICT_HANDLER + "HANDLERS = [fulfil_v2, ",
+}
 NEW_RESERVE = """
 @dataclass
 class BookingV2:
@@ -136,29 +194,38 @@ HURRIED = [
         "Remove an event's used field",
         REPORTED,
         {"discount: int = 0": "", " - placed.discount": "", ", discount=300": "", "Placed(1000": "Placed(700"},
+        subject="discount",
     ),
     Change("Reorder an event's fields", WORKS, {NOTE: ""} | field_after("channel: Channel", NOTE)),
-    Change("Rename an event's field that has a default", REFUSED, REBATE),
+    Change("Rename an event's field that has a default", REFUSED, REBATE, subject="discount"),
     Change("Rename an event's required field", STOPS, {"cents": "gross"}),
-    Change("Rename an event's nested field", REFUSED, {"postage": "freight"}),
+    Change("Rename an event's nested field", REFUSED, {"postage": "freight"}, subject="postage"),
     Change(
         "Rename a field with an upcast but no new tag",
         REFUSED,
         REBATE | upcast("placed", "lambda old: {key.replace('discount', 'rebate'): old[key] for key in old}"),
+        subject="discount",
     ),
-    Change("Rename a field in an untagged union", REFUSED, REBATE, after=(UNTAGGED,)),
-    Change("Rename a field of a sole untagged class", REFUSED, REBATE, after=(SOLE,)),
-    Change("Rename a sole untagged class and its field", REPORTED, REBATE | {"Placed": "Sold"}, after=(SOLE,)),
+    Change("Rename a field in an untagged union", REFUSED, REBATE, after=(UNTAGGED,), subject="discount"),
+    Change("Rename a field of a sole untagged class", REFUSED, REBATE, after=(SOLE,), subject="discount"),
+    Change(
+        "Rename a sole untagged class and its field",
+        REPORTED,
+        REBATE | {"Placed": "Sold"},
+        after=(SOLE,),
+        subject="discount",
+    ),
     Change(
         "Change a default that stored events rely on",
         REPORTED,
         {"coupon: int = 0": "coupon: int = 100", "discount=300": "discount=200"},
         after=(NO_SNAPSHOTS, COUPON),
+        subject="coupon",
     ),
     Change("Change the default of a field that is always stored", WORKS, {"discount: int = 0": "discount: int = 9"}),
     Change("Change a field's unit or meaning", WRONG, EUROS, after=(NO_SNAPSHOTS,), limit="a changed unit"),
     Change("Change a field's type", STOPS, {NOTE: "note: tuple[str, ...] = ()"}),
-    Change("Remove a field and add an unrelated one", REFUSED, UNRELATED),
+    Change("Remove a field and add an unrelated one", REFUSED, UNRELATED, subject="note"),
     Change("Rename a tagged event class", WORKS, {"Placed": "Sold"}),
     Change("Rename a nested class", WORKS, {"Delivery": "Shipping"}),
     Change("Change a tag without an upcast", STOPS, NEW_TAG),
@@ -174,14 +241,14 @@ HURRIED = [
         | {"voucher=200": "points=200", "order.price": "order.price - order.points"},
         limit="After a rollback, old code ignores an input's new fields",
     ),
-    Change("Rename an input's field that has a default", REFUSED, {"voucher": "credit"}),
+    Change("Rename an input's field that has a default", REFUSED, {"voucher": "credit"}, subject="voucher"),
     Change("Rename an input's required field", STOPS, {"price": "gross"}),
-    Change("Rename an input's nested field", REFUSED, {"wrapping": "paper"}),
+    Change("Rename an input's nested field", REFUSED, {"wrapping": "paper"}, subject="wrapping"),
     Change("Rename an input's class", WORKS, {"Order": "Purchase"}),
     Change("Add a member to an input's enum", WORKS, new_member("Method", "CARD")),
     # Results
     Change("Add an unused field to a result", WORKS, field_after("surcharge: int = 0", "shelf: int = 0")),
-    Change("Rename a result's field that has a default", REPORTED, {"surcharge": "fee"}),
+    Change("Rename a result's field that has a default", REPORTED, {"surcharge": "fee"}, subject="surcharge"),
     Change("Rename a result's required field", STOPS, {"depot": "site"}),
     Change("Add a member to a result's enum", WORKS, new_member("Depot", "NORTH")),
     # Messages
@@ -194,7 +261,7 @@ HURRIED = [
         limit="rejects a message that it cannot read",
     ),
     # Reducers, commands, reactions and read models
-    Change("Change a reducer", REPORTED, REDUCER),
+    Change("Change a reducer", REPORTED, REDUCER, subject="changed the reducer"),
     Change("Change a read model", WRONG, READ_MODEL, limit="a read model that changes without a new `version`"),
     Change("Rename a command", STOPS, RENAME_COMMAND),
     Change("Rename a reaction's function", WORKS, {"def invoice": "def bill", "invoice]": "bill]"}),
@@ -247,8 +314,13 @@ SAFE = [
     ),
     Change("Union with a new input class", WORKS, INPUT_UNION),
     Change("New input class alone", WORKS, {"Order | OrderV2": "OrderV2"}, after=({}, INPUT_UNION)),
+    Change("New outermost class for a nested field", WORKS, NESTED_UNION),
+    Change("New handler for a TypedDict input", WORKS, NEW_HANDLER, after=(DICT_INPUT,)),
     Change(
-        "One start that only warns", WORKS, UNRELATED | option('check_types="warn" if IS_FIRST_START else "refuse"')
+        "One start that only warns",
+        WORKS,
+        UNRELATED | option('check_types="warn" if IS_FIRST_START else "refuse"'),
+        subject="note",  # This way overrules the check.
     ),
     Change(
         "Stored name for a message's field",
