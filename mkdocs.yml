@@ -72,6 +72,7 @@ nav:
       - event-journal/state.md
       - event-journal/read.md
       - event-journal/compact.md
+      - event-journal/erase.md
       - event-journal/import.md
   - Writing jobs:
       - Tutorial: jobs/index.md
