@@ -47,6 +47,10 @@ class Shop:
     def sell(self, *amounts: int) -> int:
         return max(self.app.journal.append("till", cents, op_id=f"sale-{cents}").position for cents in amounts)
 
+    def compact_clicks(self, stream: str, count: int = 1) -> int:
+        events = self.app.journal.append_all(stream, [(str(number), 0) for number in range(count)])
+        return self.app.journal.compact(stream, events[-1].position, past_cursors=["sales"])
+
     def rows(self) -> list[int]:
         with contextlib.closing(self.connect()) as db:
             return [cents for (cents,) in db.execute("SELECT cents FROM sales")]
@@ -135,7 +139,10 @@ def test_transaction_that_ends_before_its_last_page_loses_no_event(
     assert [committed[n] for n in (4, 5, 6, 7)] == ([2, 2, 2, 6] if change == "slow" else [2, 4, 5, 6])
 
 
-def test_operator_can_end_the_delay(shop: Shop) -> None:
+@pytest.mark.parametrize("rebuilds", [0, 2])
+def test_operator_can_end_the_delay(shop: Shop, rebuilds: int) -> None:
+    for _ in range(rebuilds):
+        shop.deploy().rebuild()
     divisors = [1, 0]
     sales = shop.deploy(lambda db, event: 1 / divisors.pop(), retry=Retry(initial=3600, maximum=3600))
     shop.sell(1)
@@ -328,6 +335,8 @@ def test_stopping_waits_for_the_current_page(shop: Shop) -> None:
         ({"reset": "DELETE FROM sales"}, TypeError),
         ({"reset": [1]}, TypeError),
         ({"reset": []}, ValueError),
+        ({"past_compacted": "click-"}, TypeError),
+        ({"past_compacted": [1]}, TypeError),
         ({"version": 0}, ValueError),
         ({"name": "on/pay"}, ValueError),
     ],
@@ -529,3 +538,131 @@ def test_read_model_does_not_take_the_cursor_of_a_running_projection(shop: Shop)
 
     with pytest.raises(ValueError, match="another consumer"):
         sales.rebuild()
+
+
+@pytest.mark.parametrize("change", ["save", "delete"])
+def test_late_progress_does_not_move_a_cursor_that_was_replaced(shop: Shop, races: Races, change: str) -> None:
+    divisors = [0, 1]
+    sales = shop.deploy(lambda db, event: 1 / divisors.pop())
+    shop.sell(1)
+
+    def replace_cursor() -> None:
+        if change == "save":
+            shop.app.journal.save_cursor("sales", 0)
+            return
+        shop.app.journal.delete_cursor("sales")
+        with pytest.raises(ZeroDivisionError):
+            sales.rebuild()
+
+    races.before(read_models, "save_progress", replace_cursor)
+    sales.rebuild()
+
+    assert shop.app.journal.cursor("sales") == 0
+
+
+def test_each_reset_but_the_first_is_logged(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "journal")
+    shop.sell(1)
+    shop.deploy().rebuild()
+    shop.deploy().rebuild()
+    shop.deploy(version=2)
+    shop.app.recover()
+    shop.database.unlink()
+    shop.app.recover()
+
+    lines = [line for line in caplog.records if "read_model_reset" in line.getMessage()]
+    assert [line.levelname for line in lines] == ["INFO", "INFO", "WARNING"]
+    for line, reason in zip(lines, ["rebuild", "version", "no-checkpoint"], strict=True):
+        assert reason in line.getMessage()
+
+
+def test_errors_after_a_dropped_checkpoint_name_its_table(shop: Shop) -> None:
+    shop.app.read_model(shop.connect, reset=["CREATE TABLE sales (cents)"], name="sales")(insert)
+    shop.sell(1)
+    shop.app.recover()
+    with contextlib.closing(shop.connect()) as db:
+        db.execute("DROP TABLE journal_read_models")
+
+    with pytest.raises(sqlite3.OperationalError):
+        shop.app.recover()
+    assert "journal_read_models" in str(Admin(shop.app.journal).status().cursors[0].error)
+
+    shop.compact_clicks("click-1")
+    assert "journal_read_models" in next(shop.app.check()).problem
+
+
+@pytest.mark.parametrize("prefix", ["click-", ""])
+def test_listed_compacted_events_are_passed(shop: Shop, prefix: str) -> None:
+    sales = shop.deploy(past_compacted=[prefix])
+    shop.compact_clicks("click-1")
+    shop.sell(1)
+    shop.compact_clicks("click-2")
+    assert list(shop.app.check()) == []
+    with shop.app.worker():
+        sales.wait()
+    sales.rebuild()
+
+    click = shop.app.journal.append("click-3", 2, op_id="1")
+    with pytest.raises(InvalidCompactionError, match="sales"):
+        shop.app.journal.compact("click-3", click.position)
+    shop.app.recover()
+    shop.app.journal.compact("click-3", click.position)
+    assert shop.rows() == [1, 2]
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_unlisted_compacted_stream_is_named_and_changes_nothing(shop: Shop, version: int) -> None:
+    last = shop.sell(1)
+    shop.deploy().rebuild()
+    shop.compact_clicks("click-1")
+    shop.compact_clicks("view-1")
+    shop.deploy(version=version, past_compacted=["click-"])
+
+    assert "'view-1'" in next(shop.app.check()).problem
+    with pytest.raises(CompactedCursorError, match=r"'view-1'.*past_compacted="):
+        shop.app.recover()
+
+    (status,) = Admin(shop.app.journal).status().cursors
+    assert (shop.rows(), status.cursor, status.is_stuck) == ([1], last, True)
+    assert "past_compacted=" in str(status.error)
+
+
+def test_compaction_of_an_unlisted_stream_that_overtakes_a_rebuild_deletes_nothing(
+    shop: Shop, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._store.PAGE_RECORDS", 1)
+    sales = shop.deploy(past_compacted=["click-"])
+    shop.sell(1, 2, 3)
+    sales.rebuild()
+    races.before(read_models, "hold_events", lambda: shop.compact_clicks("view-1"))
+
+    with pytest.raises(CompactedCursorError):
+        sales.rebuild()
+
+    assert shop.rows() == [1, 2, 3]
+
+
+def test_many_compacted_events_take_several_transactions(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._store.PAGE_RECORDS", 2)
+    monkeypatch.setattr("journal._core.consumers.pages._COMMIT_EVENTS_MAX", 4)
+    monkeypatch.setattr("journal.app.read_models.projection.SKIP_RECORDS", 4)
+    cursors: list[int] = []
+    sales = shop.deploy(lambda db, event: cursors.append(shop.app.journal.cursor("sales")), past_compacted=["click-"])
+    first = shop.sell(1)
+    shop.compact_clicks("click-1", 30)
+    shop.sell(2)
+
+    sales.rebuild()
+
+    assert len(cursors) == 2
+    assert cursors[1] > first
+
+
+def test_status_shows_the_event_after_compacted_ones(shop: Shop) -> None:
+    shop.deploy(past_compacted=["click-"]).rebuild()
+    shop.compact_clicks("click-1")
+    shop.sell(1)
+
+    (status,) = Admin(shop.app.journal).status().cursors
+
+    assert (status.op_id, status.is_stuck) == ("sale-1", False)

@@ -130,6 +130,16 @@ app.journal.append_all("names", [("1", "ann"), ("2", "bob")])
 threading.Thread(target=wait_and_stop).start()
 call_command("journal_worker")
 
+# A model whose migration has not run keeps its rows.
+connection.cursor().execute("ALTER TABLE shop_order RENAME COLUMN name TO title")
+unmigrated = journal.App(":memory:")
+names = unmigrated.read_model(lambda: connection, reset=[Order], name="names")(lambda db, event: None)
+assert "migrate the table" in next(unmigrated.check()).problem
+with contextlib.suppress(ValueError):
+    names.rebuild()
+unmigrated.close()
+connection.cursor().execute("ALTER TABLE shop_order RENAME COLUMN title TO name")
+
 from django.test.utils import setup_test_environment
 setup_test_environment()
 with contextlib.suppress(ValueError):

@@ -14,7 +14,7 @@ from typing import Any
 import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
-from sqlalchemy import NullPool, create_engine, insert, select
+from sqlalchemy import Column, Integer, MetaData, NullPool, Table, create_engine, insert, select
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, sessionmaker
 
@@ -214,3 +214,62 @@ def test_rebuild_command_names_the_failing_event(on_sqlite: Database, tmp_path: 
     (line,) = result.stderr.splitlines()
     assert result.returncode == 2
     assert "event 'a' of stream 'till'" in line
+
+
+def check_migration(database: Database, client: str, location: Any) -> None:
+    table = Table("sales", MetaData(), Column("cents", Integer))
+
+    def apply(db: Any, event: Committed) -> Any:
+        return db.execute(table.insert().values(cents=event.operation))
+
+    async def apply_async(db: Any, event: Committed) -> None:
+        await apply(db, event)
+
+    def deploy(version: int, *statements: str) -> contextlib.closing[App]:
+        app = App(location)
+        connect = partial(CLIENTS[client][0], database)
+        declare = app.read_model(
+            connect, reset=[*statements, table], name="sales", version=version, past_compacted=["click"]
+        )
+        declare(apply_async if client.startswith("async") else apply)
+        return contextlib.closing(app)
+
+    with deploy(1) as app:
+        app.journal.compact("click", app.journal.append("click", 0, op_id="a").position)
+        last = app.journal.append("till", 1, op_id="a").position
+        assert list(app.check()) == []
+        app.recover()
+
+    table = Table("sales", MetaData(), Column("cents", Integer), Column("Tax", Integer))
+    with deploy(2) as app:
+        assert "migrate the table" in next(app.check()).problem
+        with pytest.raises(ValueError, match=r"'sales'.*Tax.*migrate"):
+            app.recover()
+        assert app.journal.cursor("sales") == last
+    with deploy(2, "DELETE FROM sales") as app, pytest.raises(ValueError, match="migrate"):
+        app.recover()
+    assert database.rows() == [1]
+
+    with deploy(2, "DROP TABLE sales") as app:
+        assert list(app.check()) == []
+        app.recover()
+    assert database.rows() == [1]
+
+
+@pytest.mark.parametrize("client", ["connect", "async-session"])
+def test_table_that_lacks_a_column_keeps_its_rows_on_sqlite(on_sqlite: Database, tmp_path: Path, client: str) -> None:
+    check_migration(on_sqlite, client, tmp_path / "journal")
+
+
+@pytest.mark.parametrize("client", ["session", "async-connect"])
+def test_table_that_lacks_a_column_keeps_its_rows_on_postgres(
+    empty_postgres_journal: str, on_postgres: Database, client: str
+) -> None:
+    check_migration(on_postgres, client, empty_postgres_journal)
+
+
+def test_checkpoint_table_that_cannot_be_created_is_named(app: App, postgres_server: str) -> None:
+    connect = partial(psycopg.connect, postgres_server, options="-c search_path=missing")
+    sales = app.read_model(connect, reset=STATEMENTS, name="sales")(lambda db, event: None)
+    with pytest.raises(ValueError, match="journal_read_models is missing"):
+        sales.rebuild()

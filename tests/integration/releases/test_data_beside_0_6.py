@@ -1,5 +1,6 @@
 """This version stores data, and a running 0.6 reads, verifies and backs it up. README.md shows how to add a test."""
 
+import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import make_dataclass
@@ -11,9 +12,11 @@ import journal
 from journal._format.records import KINDS, StepRecord
 from journal._format.tables import CURSORS
 from journal._store import encode
+from journal.admin import Admin
 from tests.integration.releases.beside import Version06
 from tests.support import rows
 from tests.support.migration import ROOT, OtherVersion, OtherVersionError
+from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.needs("git history")
 
@@ -70,6 +73,46 @@ j = app.journal
         assert job.result(60) == ["book charged by this version", "yes"]
 
     old.check_journal()
+
+
+def test_0_6_retries_and_continues_a_read_model_that_passed_compacted_events(old: Version06, tmp_path: Path) -> None:
+    database = str(tmp_path / "sales.db")
+    reset = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
+    failures = [ConnectionError()]
+    with closing(journal.App(old.location)) as app:
+        hourly = journal.Retry(initial=3600, maximum=3600)
+
+        @app.read_model(lambda: sqlite3.connect(database), reset=reset, retry=hourly, past_compacted=["click"])
+        def sales(db: sqlite3.Connection, event: journal.Committed) -> None:
+            if failures:
+                raise failures.pop()
+            db.execute("INSERT INTO sales VALUES (?)", [event.operation])
+
+        app.journal.compact("click", app.journal.append("click", 0, op_id="1").position)
+        app.recover()
+        sales.rebuild()
+        app.journal.append("till", 1, op_id="1")
+        old.check_journal()
+        with app.worker():
+            wait_until(lambda: Admin(app.journal).status().cursors[0].error)
+            old.run("from journal.admin import Admin; Admin(j).retry_consumer('sales', actor='eve', reason='fixed')")
+            sales.wait()
+
+    old.run(f"""
+import sqlite3
+j.close()
+app = journal.App(location)
+
+@app.read_model(lambda: sqlite3.connect({database!r}), reset={reset!r})
+def sales(db, event):
+    db.execute("INSERT INTO sales VALUES (?)", [event.operation])
+
+j = app.journal
+j.append("till", 2, op_id="2")
+app.recover()
+""")
+    with closing(sqlite3.connect(database)) as db:
+        assert db.execute("SELECT cents FROM sales").fetchall() == [(1,), (2,)]
 
 
 def test_0_6_keeps_the_shapes_of_types(old: Version06) -> None:
