@@ -139,8 +139,8 @@ def test_missing_wrong_and_extra_lines_are_reported(logged: tuple[Path, Path]) -
     lines = log.read_text().splitlines(keepends=True)
     lost = next(index for index, line in enumerate(lines) if '"position": 3' in line)
     wrong = next(index for index, line in enumerate(lines) if '"position": 6' in line)
-    lines[wrong] = lines[wrong].replace('"charge"', '"refund"')
-    lines.append(lines[-1].replace('"position": 10', '"position": 99'))
+    lines[wrong] = lines[wrong].replace("charge", "refund")
+    lines.append(lines[-1].replace('"position": 10', '"position": 99').replace("position=10", "position=99"))
     log.write_text("".join(lines[:lost] + lines[lost + 1 :]))
 
     found = audit_findings(path, log)
@@ -381,7 +381,7 @@ def test_quoted_message_passes_unless_it_is_cut_or_covers_nothing(tmp_path: Path
     log.write_text("\n".join(line.partition(" key=")[0] for line in log.read_text().splitlines()))
     assert [found["position"] for found in audit_findings(path, log)] == [2, 3]
 
-    log.write_text(f"order_seen journal_id={j.journal_id!r} position=1")
+    log.write_text(f"effect_reused journal_id={j.journal_id!r} position=1")
     assert run("audit", "logs", path, log).exit_code == 1
 
 

@@ -88,4 +88,4 @@ def json_logger(path: Path) -> Any:
 
 def log_line(path: Path, position: int) -> str:
     (head,) = run_json("store", "stats", path)[:1]
-    return json.dumps({"event": "recovery_finished", "journal_id": head["journal_id"], "position": position}) + "\n"
+    return json.dumps({"event": "recovery_stopped", "journal_id": head["journal_id"], "position": position}) + "\n"

@@ -22,6 +22,7 @@ from structlog.stdlib import ExtraAdder, ProcessorFormatter
 from uvicorn.logging import DefaultFormatter
 
 import journal
+from journal.admin import Admin
 from tests.support.cli import audit_findings, fill, not_found, run
 
 
@@ -155,3 +156,53 @@ def test_traceback_is_not_taken_for_a_line(tmp_path: Path, shape: str) -> None:
 
     assert "Traceback" in file.getvalue()
     assert_intact(tmp_path, lines_of(file))
+
+
+BOUND = dict.fromkeys(
+    ["reason", "error", "via", "key", "position", "kind", "attempt", "actor", "epoch", "stream", "op_id", "wait"],
+    "mine",
+)
+
+
+def with_bound_fields(file: io.StringIO, shape: str) -> Any:
+    def add_fields(record: logging.LogRecord) -> bool:
+        vars(record).update(BOUND)
+        return True
+
+    if shape == "format string":
+        logger: Any = standard(
+            file, logging.Formatter("%(message)s " + " ".join(f"{name}=%({name})s" for name in BOUND))
+        )
+    else:
+        logger = LOGGERS[shape](file)
+    if isinstance(logger, logging.LoggerAdapter):
+        logger.logger.addFilter(add_fields)
+    elif isinstance(logger, logging.Logger):
+        logger.addFilter(add_fields)
+    else:
+        logger = logger.bind(**BOUND, message="mine")
+    return logger
+
+
+@pytest.mark.parametrize("shape", [*LOGGERS, "format string"])
+def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    sent: list[str] = []
+    with journal.open(tmp_path / "journal", logger=with_bound_fields(file, shape)) as j:
+        j.backup(tmp_path / "backup")
+        fill(j)
+        for _ in range(2):
+            j.effect("receipt", run=lambda: sent.append("receipt"))
+            with pytest.raises(journal.EffectUnresolvedError):
+                j.effect("refund", run=lambda: 1 / 0, reconcile=lambda _: 1 / 0)
+        j.effect("letter", run=lambda: "sent")
+        Admin(j).erase_effect("letter", actor="ann", reason="asked")
+    log = tmp_path / "log"
+    log.write_text(file.getvalue(), encoding="utf-8")
+
+    result = run("audit", "logs", tmp_path / "journal", log, "--complete")
+    assert result.exit_code == 0, result.output
+    with journal.open(tmp_path / "backup", grace=0) as j:
+        j.confirm_restored(logs=[log])
+        j.effect("receipt", run=lambda: sent.append("receipt"))
+    assert sent == ["receipt"]
