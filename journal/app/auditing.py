@@ -88,7 +88,7 @@ def _call(
         listed = await result if inspect.isawaitable(result) else result
         return [item async for item in listed] if isinstance(listed, AsyncIterable) else listed
 
-    return asyncio.run_coroutine_threadsafe(collect(), loop or session.background_loop()).result()
+    return asyncio.run_coroutine_threadsafe(collect(), session.choose_loop("audit", loop)).result()
 
 
 def _by_key(name: str, listed: Any) -> dict[str | None, list[Any]]:

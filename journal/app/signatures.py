@@ -43,7 +43,7 @@ class Function:
         if (name, allow_paths) not in self._codecs:
             label = f"{self.name}: the annotation {name}"
             try:
-                self._codecs[name, allow_paths] = self._codec.of(self._annotation(name), label, allow_paths=allow_paths)
+                self._codecs[name, allow_paths] = self._codec.of(self.annotation(name), label, allow_paths=allow_paths)
             except NameError as error:
                 raise TypeError(f"{label} cannot be resolved: {error}; define the type at module level") from error
             except TypeError as error:
@@ -73,7 +73,8 @@ class Function:
                 if is_final or not isinstance(error.__cause__, NameError):
                     raise
 
-    def _annotation(self, name: str) -> Any:
+    def annotation(self, name: str) -> Any:
+        """Return the resolved annotation of a parameter, or of "return"."""
         parameter = self.signature.parameters.get(name)
         written = self.signature.return_annotation if parameter is None else parameter.annotation
         # Resolve each one separately, because an excluded argument's type may be imported only for type checkers.

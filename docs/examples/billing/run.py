@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import uvicorn
 from providers import Providers, add_invoices, create_tables
+from uvicorn.config import LOGGING_CONFIG
 
 if __name__ == "__main__":
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
@@ -26,4 +27,12 @@ if __name__ == "__main__":
 
         names = ["DATABASE_URL", *environment]
         print("export", *(f"{name}={shlex.quote(os.environ[name])}" for name in names), flush=True)
-        uvicorn.run("billing:api", port=port, workers=2, timeout_worker_healthcheck=60)
+        # A restore needs the journal's INFO lines.
+        LOGGING_CONFIG["handlers"]["file"] = {
+            "class": "logging.FileHandler",
+            "filename": "billing.log",
+            "encoding": "utf-8",
+        }
+        LOGGING_CONFIG["handlers"]["problems"] = {"class": "logging.StreamHandler", "level": "WARNING"}
+        LOGGING_CONFIG["loggers"]["journal"] = {"handlers": ["file", "problems"], "level": "INFO"}
+        uvicorn.run("billing:api", port=port, workers=2, log_config=LOGGING_CONFIG, timeout_worker_healthcheck=60)

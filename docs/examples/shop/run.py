@@ -5,10 +5,23 @@ import sys
 
 import uvicorn
 from providers import Providers
+from uvicorn.config import LOGGING_CONFIG
 
 if __name__ == "__main__":
     with Providers(lambda event, description, _port: print(event, description, flush=True)).running() as environment:
         os.environ.update(environment)
+        # A restore needs the journal's INFO lines.
+        LOGGING_CONFIG["handlers"]["file"] = {
+            "class": "logging.FileHandler",
+            "filename": "shop.log",
+            "encoding": "utf-8",
+        }
+        LOGGING_CONFIG["handlers"]["problems"] = {"class": "logging.StreamHandler", "level": "WARNING"}
+        LOGGING_CONFIG["loggers"]["journal"] = {"handlers": ["file", "problems"], "level": "INFO"}
         uvicorn.run(
-            "shop:api", port=int(sys.argv[1]) if sys.argv[1:] else 8000, workers=2, timeout_worker_healthcheck=60
+            "shop:api",
+            port=int(sys.argv[1]) if sys.argv[1:] else 8000,
+            workers=2,
+            log_config=LOGGING_CONFIG,
+            timeout_worker_healthcheck=60,
         )

@@ -68,6 +68,7 @@ class Slots:
     loop: asyncio.AbstractEventLoop | None
     on_end: Callable[[], None]
     is_inline: bool = False
+    method: str = "recover"  # the method of `App` that a warning names
     tasks: list[Task] = field(default_factory=list)
     _ended: deque[Ended] = field(default_factory=deque)
     _unstarted: list[Task] = field(default_factory=list)
@@ -122,7 +123,7 @@ class Slots:
                 task.future = loop.create_task(self._run_async(task))
 
         try:
-            loop = self.loop or tasks[0].session.background_loop()
+            loop = tasks[0].session.choose_loop(self.method, self.loop)
             loop.call_soon_threadsafe(create_tasks)
         except RuntimeError as error:  # The loop is closed. The claims are released later.
             self._ended.extend([Ended(task, None, error) for task in tasks])
