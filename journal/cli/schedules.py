@@ -9,6 +9,7 @@ import typer
 from journal._codec.text import format_schedule
 from journal.admin import Admin, ScheduleStatus
 from journal.cli import actions, common
+from journal.cli.tables import Items
 
 _LAST_JOBS: Final = 3
 
@@ -21,7 +22,7 @@ def schedule_row(admin: Admin, schedule: ScheduleStatus) -> common.Row:
         "when": format_schedule(schedule.when, schedule.timezone),
         "next tick": schedule.next_at and common.format_time(schedule.next_at),
         "late by": common.format_seconds(schedule.late_seconds) if schedule.is_late else "-",
-        "last jobs": ", ".join(f"{job.id} {job.status}" for job in jobs),
+        "last jobs": Items([f"{job.id} {job.status}" for job in jobs], ", "),
     }
 
 

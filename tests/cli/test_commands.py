@@ -75,7 +75,7 @@ def test_effects_filters_by_phase_and_key(path: Path) -> None:
     assert "charge" in found.stdout
 
 
-def test_effects_truncates_long_keys_only_in_the_table(tmp_path: Path) -> None:
+def test_long_key_stays_whole_and_does_not_widen_other_rows(tmp_path: Path) -> None:
     ordinary = ("orders", 123_456, "0b8f1c52-3f0e-4f0e-9a53-0d6f3a1c7e11", "charge")
     with journal.open(tmp_path / "journal") as j:
         j.append("s" * 200, 1, op_id="1")
@@ -88,8 +88,8 @@ def test_effects_truncates_long_keys_only_in_the_table(tmp_path: Path) -> None:
         for line in run(*command.split(), tmp_path / "journal").stdout.splitlines()
     ]
 
-    assert max(map(len, lines)) < 256
-    assert "k" * 99 + "… " in lines[1]
+    assert max(map(len, lines[2:])) < 256
+    assert "k" * 1_000 in lines[1]
     assert format_key(ordinary) in lines[2]
     assert [record["key"] for record in run_json("effects", tmp_path / "journal")] == ["k" * 1_000, list(ordinary)]
 

@@ -9,19 +9,24 @@ import re
 import shlex
 import subprocess
 import sys
+import termios
 from collections.abc import Iterator
-from contextlib import redirect_stderr, redirect_stdout, suppress
+from contextlib import closing, redirect_stderr, redirect_stdout, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 from typing import TextIO
 
 import pytest
+from rich.cells import cell_len
 from typer import Abort
 
 import journal
 from journal.cli.app import app
+from journal.cli.common import format_time
 from journal.cli.progress import progress
+from tests.support import cli
 
 
 class Terminal:
@@ -37,6 +42,16 @@ class Terminal:
     def open(self) -> TextIO:
         self._files.append(open(os.dup(self._end), "w", encoding="utf-8", buffering=1))  # noqa: SIM115, PTH123 - closed below; it is a descriptor
         return self._files[-1]
+
+    def run(self, *arguments: object, columns: int = 100) -> str:
+        """Run a command in a window of this width, and return what it prints."""
+        termios.tcsetwinsize(self._end, (24, columns))
+        file = self.open()
+        with pytest.MonkeyPatch.context() as patch, redirect_stdout(file), redirect_stderr(file):
+            patch.delenv("COLUMNS")
+            patch.setattr("sys.__stdout__", file)
+            app([str(argument) for argument in arguments], standalone_mode=False)
+        return self.output()
 
     def output(self) -> str:
         os.write(self._end, b"\0")
@@ -251,3 +266,107 @@ def test_resolve_refuses_a_running_effect_before_prompting(tmp_path: Path) -> No
     assert asked.returncode == 2
     assert "is in flight" in asked.stderr
     assert "Record that" not in asked.stderr
+
+
+STREAM = "order:0b8e4c1a-7d52-4f36-9a10-5c3e2f6d8b47"
+EVENT_ID = "with space " + "f" * 21
+JOB_ID = f"{STREAM}/1/{EVENT_ID}"
+
+
+@dataclass
+class Booked:
+    guest: str
+
+
+@pytest.fixture
+def reacted(tmp_path: Path) -> Path:
+    """Return a journal in which the reaction `confirm` is parked, and `notify` waits for a retry."""
+    service = journal.App(tmp_path / "journal", operation=Booked)
+
+    @service.effect
+    def mail(guest: str) -> None:
+        raise ConnectionError("[bold]503\x1b[2J\nforged " + "利用できません " * 25 + "last-word")
+
+    @service.effect(idempotent=True, retry=journal.Retry(initial=3000))
+    def push() -> None:
+        raise ConnectionError("503")
+
+    @service.handler(on=Booked)
+    def confirm(event: journal.Committed[Booked]) -> None:
+        mail(event.operation.guest)
+
+    @service.handler(on=Booked)
+    def notify(event: journal.Committed[Booked]) -> None:
+        push()
+
+    with closing(service):
+        service.journal.append(STREAM, Booked("山田"), op_id=EVENT_ID)
+        service.recover()
+    return tmp_path / "journal"
+
+
+@pytest.mark.parametrize(
+    "command, columns", [("jobs", 80), ("jobs", 100), ("jobs", 160), ("effects", 80), ("status", 100), ("show", 100)]
+)
+def test_output_fits_the_window_with_whole_ids(terminal: Terminal, reacted: Path, command: str, columns: int) -> None:
+    arguments = [JOB_ID, "--handler=confirm"] if command == "show" else []
+
+    output = terminal.run(command, reacted, *arguments, columns=columns)
+
+    tables = output.partition("Traceback")[0]
+    lines = [line for line in tables.splitlines() if not line.startswith("    journal ")]
+    assert max(map(cell_len, lines)) <= columns
+    assert JOB_ID in output
+
+
+def test_narrow_window_splits_no_id_or_command(terminal: Terminal, reacted: Path) -> None:
+    (command,) = [line for line in cli.run("status", reacted).stdout.splitlines() if "journal resolve" in line]
+
+    assert command in terminal.run("status", reacted, columns=5).splitlines()
+    assert JOB_ID in terminal.run("jobs", reacted, columns=5)
+
+
+def test_error_is_escaped_and_shortened_only_in_a_list_on_a_terminal(terminal: Terminal, reacted: Path) -> None:
+    listed = terminal.run("jobs", reacted)
+    shown = terminal.run("show", reacted, JOB_ID, "--handler=confirm")
+
+    assert r"[bold]503\u001b[2J\nforged" in listed
+    assert "…" in listed
+    assert "last-word" not in listed
+    assert "last-word" in shown.partition("event:")[0]
+    assert "last-word" in cli.run("jobs", reacted).stdout
+
+
+def test_show_labels_the_event_of_a_reaction(terminal: Terminal, reacted: Path) -> None:
+    output = terminal.run("show", reacted, JOB_ID, "--handler=notify")
+
+    assert 'event: {"guest":"山田"}' in output
+    assert f"stream: {STREAM}" in output
+    assert output.count("山田") == 1
+
+
+def test_retry_reports_the_selected_jobs_that_wait_for_a_retry(terminal: Terminal, reacted: Path) -> None:
+    def retry(*arguments: str) -> str:
+        return terminal.run("retry", reacted, *arguments, "--reason=back")
+
+    (job,) = cli.run_json("jobs", reacted, "--handler=notify")
+    due = format_time(job["due_at"])
+
+    assert f"1 job waiting for an automatic retry, due by {due}" in retry("--all", "--handler=notify")
+    assert f"waiting for an automatic retry at {due}" in retry(JOB_ID, "--handler=notify")
+    assert "waiting" not in retry("--all", "--handler=confirm")
+
+
+def test_effects_prints_pages_only_on_a_terminal(terminal: Terminal, path: Path) -> None:
+    with journal.open(path) as j:
+        for number in range(100):
+            j.effect(("it's mail", number), run=lambda: "ok")
+
+    first, _, options = terminal.run("effects", path).partition("continue with ")
+    second = terminal.run("effects", path, *shlex.split(options))
+
+    assert first.count("accepted") == 50
+    assert re.findall(r",(\d+)]", first + second) == [str(number) for number in range(100)]
+    assert terminal.run("effects", path, "--limit=70").count("accepted") == 70
+    assert len(terminal.run("effects", path, "--json").splitlines()) == 100
+    assert cli.run("effects", path).stdout.count("accepted") == 100

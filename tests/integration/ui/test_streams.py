@@ -294,6 +294,8 @@ def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None
 
             job = follow(client.get("stream", params={"name": "order/1"}), "Job of")
             assert job.url.params["id"] == pay.job(event).id
+            assert ">Event</h2>" in job.text
+            assert ">Input</h2>" not in job.text
             assert dict(follow(job, "placing").url.params) == {"name": "order/1", "id": "placing"}
             assert "only moves forward" in follow(client.get("handlers"), "lag").text
 
