@@ -66,6 +66,7 @@ nav:
   - Building a service:
       - Tutorial: event-journal/index.md
       - event-journal/service.md
+      - event-journal/example.md
       - event-journal/commands.md
       - event-journal/effects.md
       - event-journal/consumers.md

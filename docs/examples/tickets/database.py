@@ -1,0 +1,34 @@
+"""The locations of the data, the connection pools and the tables."""
+
+import os
+from datetime import datetime
+
+from sqlalchemy import DateTime, make_url
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+if url := os.environ.get("DATABASE_URL"):
+    JOURNAL_LOCATION = url
+    TABLES_URL = make_url(url).set(drivername="postgresql+asyncpg")
+else:
+    JOURNAL_LOCATION = "tickets.journal"
+    TABLES_URL = make_url("sqlite+aiosqlite:///tickets.sqlite")
+
+# With one pool, requests that wait for the read model could hold all the connections that it needs.
+request_engine = create_async_engine(TABLES_URL, pool_pre_ping=True)
+read_model_engine = create_async_engine(TABLES_URL, pool_pre_ping=True)
+RequestSession = async_sessionmaker(request_engine)
+ReadModelSession = async_sessionmaker(read_model_engine)
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Sale(Base):
+    __tablename__ = "sales"
+
+    booking: Mapped[str] = mapped_column(primary_key=True)
+    seats: Mapped[int]
+    status: Mapped[str]
+    booked_at: Mapped[datetime | None] = mapped_column(DateTime(timezone=True))

@@ -1,0 +1,20 @@
+"""Create the table of sales."""
+
+import sqlalchemy as sa
+from alembic import op
+
+revision = "0001"
+down_revision = None
+
+
+def upgrade() -> None:
+    op.create_table(
+        "sales",
+        sa.Column("booking", sa.String, primary_key=True),
+        sa.Column("seats", sa.Integer, nullable=False),
+        sa.Column("status", sa.String, nullable=False),
+    )
+
+
+def downgrade() -> None:
+    op.drop_table("sales")  # The checkpoint remains, so rebuild the read model if you upgrade again.

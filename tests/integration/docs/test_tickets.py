@@ -1,0 +1,217 @@
+"""The tickets example, copied and run as its guide describes. `.ci/run lint` checks its types."""
+
+import contextlib
+import json
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import httpx
+import psycopg
+import pytest
+
+import journal
+from journal.contrib import sql
+from journal.testing import FakeProvider
+from tests.integration.docs.pages import ROOT, read_blocks
+from tests.support import cli
+from tests.support.postgres import Cluster, free_port
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+EXAMPLE = ROOT / "docs/examples/tickets"
+BLOCKS = list(read_blocks(ROOT / "docs/event-journal/example.md"))
+UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--port")
+DIE_AFTER_CHARGE = """
+import os, signal
+
+async def create_charge(reference, card, cents, create=create_charge):
+    receipt = await create(reference, card, cents)
+    if card == "fatal":
+        os.kill(os.getpid(), signal.SIGKILL)
+    return receipt
+"""
+
+
+class Server(contextlib.ExitStack):
+    """A process of the example, which runs until `close`."""
+
+    def __init__(self, *arguments: str) -> None:
+        super().__init__()
+        port = free_port()
+        self.log = Path(f"{port}.log")
+        self.client = self.enter_context(
+            httpx.Client(base_url=f"http://127.0.0.1:{port}", headers={"Connection": "close"}, timeout=TIMEOUT_SECONDS)
+        )
+        with self.log.open("w") as log:
+            self.process = self.enter_context(subprocess.Popen([sys.executable, *arguments, str(port)], stdout=log))
+        self.callback(self.process.terminate)
+
+    def has_exited(self) -> bool:
+        return self.process.poll() is not None
+
+    def is_ready(self) -> bool:
+        assert not self.has_exited(), self.log.read_text()
+        return "Uvicorn running" in self.log.read_text()
+
+    def book(self, booking: str, seats: int = 1, card: str = "visa") -> Any:
+        return self.client.put(f"/bookings/{booking}", json={"seats": seats, "card": card}).raise_for_status().json()
+
+    def wait_until_paid(self, *bookings: str) -> None:
+        wait_until(lambda: all(self.get(booking)["status"] == "paid" for booking in bookings))
+
+    def get(self, booking: str) -> Any:
+        return self.client.get(f"/bookings/{booking}").raise_for_status().json()
+
+
+@pytest.fixture(autouse=True)
+def _copy_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(
+        shutil.copytree(EXAMPLE, tmp_path / "tickets", ignore=shutil.ignore_patterns("*.sqlite", "*.journal"))
+    )
+    monkeypatch.delenv("DATABASE_URL", raising=False)
+
+
+@pytest.fixture
+def start() -> Iterator[Callable[..., Server]]:
+    with contextlib.ExitStack() as stack:
+
+        def start_server(*arguments: str) -> Server:
+            server = stack.enter_context(Server(*arguments))
+            wait_until(server.is_ready)
+            return server
+
+        yield start_server
+
+
+def run_module(*arguments: str) -> None:
+    subprocess.run([sys.executable, "-m", *arguments], check=True)
+
+
+def edit(name: str, old: str, new: str) -> None:
+    text = Path(name).read_text()
+    assert old in text
+    Path(name).write_text(text.replace(old, new))
+
+
+def book_32_at_once(*servers: Server) -> list[str]:
+    def book(seats: int) -> str:
+        server = servers[seats % len(servers)]
+        assert server.book(str(seats), seats)["seats"] == seats
+        return str(seats)
+
+    with ThreadPoolExecutor(32) as threads:
+        return list(threads.map(book, range(1, 33)))
+
+
+def count_charges() -> list[int]:
+    return list(FakeProvider("payments.sqlite").deliveries().values())
+
+
+def test_excerpts_in_the_guide_match_the_example() -> None:
+    excerpts = [block for block in BLOCKS if block.language == "python"]
+
+    assert [str(block) for block in excerpts if block.text not in Path(block.title).read_text()] == []
+
+
+def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DATABASE_URL", "postgresql://127.0.0.1:1/production")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+
+    run_module("pytest", "-q", "-p", "anyio", "-W", "error", "--basetemp", "temporary")
+
+
+def test_one_command_serves_concurrent_bookings_with_complete_json_logs(start: Callable[..., Server]) -> None:
+    with start("run.py") as server:
+        server.wait_until_paid(*book_32_at_once(server))
+
+    assert count_charges() == [1] * 32
+    lines = [json.loads(line) for line in server.log.read_text().splitlines()]
+    assert [line for line in lines if line["levelname"] != "INFO"] == []
+    audit = cli.run("audit", "logs", "tickets.journal", str(server.log))
+    assert audit.exit_code == 0, audit.output
+
+
+def test_two_processes_without_create_survive_a_kill_and_a_migration(
+    start: Callable[..., Server], new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = new_cluster()
+    service_url = f"postgresql://tickets:secret@127.0.0.1:{cluster.port}/postgres"
+    monkeypatch.setenv("DATABASE_URL", service_url)
+
+    def alembic(*arguments: str) -> None:
+        with monkeypatch.context() as patch:
+            patch.setenv("DATABASE_URL", cluster.url)
+            run_module("alembic", *arguments)
+
+    assert cli.run("store", "migrate", cluster.url).exit_code == 0
+    alembic("upgrade", "0001")
+    create_role(cluster.url)
+    check_sql_once_works_without_create(service_url)
+    write_first_release()
+    old = [start(*UVICORN), start(*UVICORN)]
+    began = datetime.now(UTC)
+    bookings = book_32_at_once(*old)
+    old[0].wait_until_paid(*bookings)
+    ended = datetime.now(UTC)
+
+    with contextlib.suppress(httpx.TransportError):  # Either process can run the charge.
+        old[0].book("killed", card="fatal")
+    wait_until(lambda: any(server.has_exited() for server in old))
+    survivor, victim = sorted(old, key=Server.has_exited)
+    assert victim.process.returncode == -signal.SIGKILL
+    survivor.wait_until_paid("killed")
+
+    alembic("upgrade", "head")
+    assert "booked_at" not in survivor.book("migrated")
+    for source in EXAMPLE.glob("*.py"):
+        shutil.copy(source, ".")
+    new = start(*UVICORN)
+    for booking in bookings:
+        assert began <= datetime.fromisoformat(new.get(booking)["booked_at"]) <= ended
+    survivor.book("mixed")
+    survivor.close()
+    new.wait_until_paid(*bookings, "killed", "migrated", "mixed")
+    assert new.get("mixed")["booked_at"]
+    new.close()
+    assert count_charges() == [1] * 35
+
+    # With this option, autogenerate sees the journal's schema as well as the default one.
+    edit("migrations/env.py", "include_name=include_name", "include_name=include_name, include_schemas=True")
+    alembic("check")
+
+
+def create_role(url: str) -> None:
+    (statements,) = [block.text for block in BLOCKS if block.language == "sql"]
+    with psycopg.connect(url) as db:
+        db.execute("CREATE ROLE tickets LOGIN PASSWORD 'secret'")
+        db.execute(statements)
+
+
+def check_sql_once_works_without_create(url: str) -> None:
+    with psycopg.connect(url, autocommit=True) as db, contextlib.closing(journal.App(":memory:")) as app:
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            db.execute("CREATE TABLE forbidden ()")
+
+        @app.effect(once_per=lambda seat: seat, idempotent=True)
+        def reserve(seat: int) -> int:
+            return sql.once(db, lambda: seat)
+
+        sql.install(db)
+        assert reserve(7) == 7
+        assert sql.prune(db, datetime.now(UTC)) == 1
+
+
+def write_first_release() -> None:
+    """Remove the column `booked_at` from the copy, and add a card whose charge kills the process."""
+    edit("database.py", "booked_at:", "# booked_at:")
+    edit("server.py", "booked_at:", "# booked_at:")
+    edit("service.py", "sale.booked_at", "# sale.booked_at")
+    edit("service.py", "version=2", "version=1")
+    with Path("payments.py").open("a") as file:
+        file.write(DIE_AFTER_CHARGE)
