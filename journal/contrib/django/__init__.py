@@ -17,6 +17,7 @@ from uuid import UUID
 import msgspec
 
 from journal import App, Handler, Job
+from journal._support import django_connections
 from journal._support.imports import requiring_extra
 from journal.errors import JobNotFoundError
 
@@ -46,7 +47,8 @@ def get_app() -> App:
     and runs one job at a time. `App.override` takes precedence over that.
 
     As Django does for a request, the app closes broken and expired database connections around each job, each lookup
-    that a worker makes, and each function that a consumer of `app.journal` calls.
+    that a worker makes, and each function that a consumer of `app.journal` calls. A connection that is open when you
+    call `recover`, `check`, or a read model's `wait` or `rebuild` stays open.
 
     Raises:
         ImproperlyConfigured: The setting is missing, or has a missing or unknown key.
@@ -148,5 +150,4 @@ def _fresh_connections() -> Iterator[None]:
 
 def _close_old_connections() -> None:
     for connection in connections.all(initialized_only=True):
-        if not connection.in_atomic_block:  # A TestCase calls recover() inside its own transaction.
-            connection.close_if_unusable_or_obsolete()
+        django_connections.close_if_old(connection)

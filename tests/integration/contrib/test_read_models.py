@@ -14,12 +14,13 @@ from typing import Any
 import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
-from sqlalchemy import Column, Integer, MetaData, NullPool, Table, create_engine, insert, select
-from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, sessionmaker
+from sqlalchemy import Column, ForeignKey, Integer, MetaData, NullPool, Table, create_engine, insert, select, text
+from sqlalchemy.event import listens_for
+from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship, scoped_session, sessionmaker
 
 from journal import App, Committed, Retry
-from tests.support import postgres
+from tests.support import carts, postgres
 from tests.support.platforms import needs_signals
 from tests.support.threads import wait_until
 
@@ -44,6 +45,21 @@ class Sale(Model):
     __tablename__ = "sales"
     id: Mapped[int] = mapped_column(primary_key=True)
     cents: Mapped[int]
+
+
+class Cart(Model):
+    __tablename__ = "shop_cart"
+    id: Mapped[str] = mapped_column(primary_key=True)
+    total: Mapped[int]
+    items: Mapped[list["Item"]] = relationship(back_populates="cart", cascade="all")
+
+
+class Item(Model):
+    __tablename__ = "shop_item"
+    id: Mapped[str] = mapped_column(primary_key=True)
+    cart_id: Mapped[str] = mapped_column(ForeignKey("shop_cart.id"))
+    cents: Mapped[int]
+    cart: Mapped[Cart] = relationship(back_populates="items")
 
 
 class Database:
@@ -99,6 +115,14 @@ def used_session(database: Database) -> Any:
     return session
 
 
+def scoped(database: Database) -> Any:
+    return scoped_session(sessionmaker(database.engine))
+
+
+def async_scoped(database: Database) -> Any:
+    return async_scoped_session(async_sessionmaker(database.async_engine), asyncio.current_task)
+
+
 CLIENTS: dict[str, Any] = {
     "sqlite3": (lambda each: sqlite3.connect(each.engine.url.database), add_with_sql, STATEMENTS),
     "psycopg": (lambda each: psycopg.connect(**each.options), add_with_sql, STATEMENTS),
@@ -106,6 +130,8 @@ CLIENTS: dict[str, Any] = {
     "connect": (lambda each: each.engine.connect(), add_with_core, STATEMENTS),
     "begin": (lambda each: each.engine.begin(), add_with_core, [Sale.__table__]),
     "session": (lambda each: sessionmaker(each.engine)(), add_with_orm, [Sale]),
+    "scoped": (scoped, add_with_orm, [Sale]),
+    "async-scoped": (async_scoped, add_with_orm, [Sale]),
     "used-session": (used_session, add_with_orm, [Sale]),
     "async-connect": (lambda each: each.async_engine.connect(), add_with_core, [Sale]),
     "async-session": (lambda each: async_sessionmaker(each.async_engine)(), add_with_orm, [Sale]),
@@ -273,3 +299,127 @@ def test_checkpoint_table_that_cannot_be_created_is_named(app: App, postgres_ser
     sales = app.read_model(connect, reset=STATEMENTS, name="sales")(lambda db, event: None)
     with pytest.raises(ValueError, match="journal_read_models is missing"):
         sales.rebuild()
+
+
+def change_cart_with_orm(db: Any, event: Committed) -> None:
+    cart = db.get(Cart, event.stream) or Cart(id=event.stream, total=0)
+    db.add(cart)
+    cart.total += sum(item.cents for item in cart.items)
+    match event.operation:
+        case "add":
+            cart.items.append(Item(id=event.op_id, cents=5))
+        case "empty":
+            for item in cart.items:
+                db.delete(item)
+        case "delete":
+            db.flush()
+            db.delete(cart)
+        case "double":
+            db.execute(text(carts.DOUBLE))
+
+
+def check_divisions(database: Database, client: str) -> None:
+    connect, add, _ = CLIENTS[client]
+    prepare = text if add is add_with_core else str
+
+    def apply(db: Any, event: Committed) -> None:
+        if add is add_with_orm:
+            change_cart_with_orm(db, event)
+            return
+        for statement in carts.statements(event):
+            db.execute(prepare(statement))
+
+    async def apply_async(db: Any, event: Committed) -> None:
+        if add is not add_with_sql:
+            await db.run_sync(apply, event)
+            return
+        for statement in carts.statements(event):
+            await db.execute(statement)
+
+    Model.metadata.create_all(database.engine)
+    function = apply_async if client.startswith("async") else apply
+    with database.engine.connect() as db:
+        carts.check_divisions(partial(connect, database), function, lambda query: db.execute(text(query)).all())
+
+
+KINDS = ["connect", "session", "scoped", "async-connect", "async-session", "async-scoped"]
+
+
+@pytest.mark.parametrize("client", ["sqlite3", *KINDS])
+def test_tables_do_not_depend_on_the_transactions_on_sqlite(on_sqlite: Database, client: str) -> None:
+    check_divisions(on_sqlite, client)
+
+
+@pytest.mark.parametrize("client", ["psycopg", "async-psycopg", *KINDS])
+def test_tables_do_not_depend_on_the_transactions_on_postgres(on_postgres: Database, client: str) -> None:
+    check_divisions(on_postgres, client)
+
+
+def test_changes_of_a_flush_listener_are_stored_for_each_event(app: App, on_sqlite: Database) -> None:
+    sessions = sessionmaker(on_sqlite.engine)
+
+    @listens_for(sessions, "after_flush_postexec")
+    def add_fee(db: Any, context: object) -> None:
+        if fee := db.info.pop("fee", None):
+            db.add(Sale(cents=fee))
+
+    @app.read_model(sessions, reset=[Sale])
+    def sales(db: Any, event: Committed) -> None:
+        db.add(Sale(cents=event.operation))
+        db.info["fee"] = 9
+
+    app.journal.append_all("till", [("a", 1), ("b", 2)])
+    app.recover()
+    assert on_sqlite.rows() == [1, 2, 9, 9]
+
+
+@pytest.mark.parametrize("form", ["itself", "returned", "yielded"])
+def test_scoped_session_of_the_caller_is_left_alone(app: App, on_postgres: Database, form: str) -> None:
+    session = scoped(on_postgres)
+    connect = {"itself": session, "returned": lambda: session, "yielded": lambda: contextlib.nullcontext(session)}[form]
+
+    @app.read_model(connect, reset=[Sale])
+    def sales(db: Any, event: Committed) -> None:
+        session.add(Sale(cents=event.operation))  # Like `Sale.query`, this does not mention `db`.
+
+    Model.metadata.create_all(on_postgres.engine)
+    app.journal.append("till", 1, op_id="a")
+    with session():
+        session.add(Sale(cents=99))
+        session.flush()
+        for call in (app.recover, sales.wait, app.check, sales.rebuild):
+            call()
+            assert on_postgres.rows() == [1]
+        session.commit()
+    assert on_postgres.rows() == [1, 99]
+
+
+@pytest.mark.parametrize("is_returned", [False, True])
+def test_async_scoped_session_of_the_caller_is_left_alone(app: App, on_sqlite: Database, is_returned: bool) -> None:
+    session = async_scoped(on_sqlite)
+
+    @app.read_model((lambda: session) if is_returned else session, reset=[Sale])
+    async def sales(db: Any, event: Committed) -> None:
+        session.add(Sale(cents=event.operation))
+
+    async def request() -> None:
+        async with session():
+            session.add(Sale(cents=99))
+            for call in (app.recover_async, sales.wait_async, sales.rebuild_async):
+                await call()
+                assert on_sqlite.rows() == [1]
+            await session.commit()
+
+    app.journal.append("till", 1, op_id="a")
+    asyncio.run(request())
+    assert on_sqlite.rows() == [1, 99]
+
+
+def test_transaction_to_which_a_scoped_session_is_bound_stays_open(app: App, on_postgres: Database) -> None:
+    with on_postgres.engine.begin() as connection:
+        declare = app.read_model(scoped_session(sessionmaker(connection)), reset=[Sale], name="sales")
+        declare(lambda db, event: add_with_orm(db, event.operation))
+        app.journal.append("till", 1, op_id="a")
+        app.recover()
+        app.recover()  # This finds nothing to do, and rolls back its own work.
+    assert on_postgres.rows() == [1]

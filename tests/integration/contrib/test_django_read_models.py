@@ -1,0 +1,203 @@
+"""Read models share Django's connections with their callers. Each test runs a project in its own process."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support import django_project, postgres
+from tests.support.django_project import configure, postgres_database
+
+MODELS = """
+from django.db import models
+
+class Visit(models.Model):
+    pass
+
+class Cart(models.Model):
+    id = models.TextField(primary_key=True)
+    total = models.IntegerField(default=0)
+
+class Item(models.Model):
+    id = models.TextField(primary_key=True)
+    cart = models.ForeignKey(Cart, models.CASCADE, related_name="items")
+    cents = models.IntegerField()
+"""
+JOBS = """
+from django.db import connection, transaction
+from journal.contrib.django import get_app
+from shop.models import *
+
+app = get_app()
+
+@app.read_model(lambda: connection, reset=[Cart])
+def carts(db, event):
+    Cart.objects.create(id=event.stream)
+
+def fetch(query):
+    with connection.cursor() as cursor:
+        cursor.execute(query)
+        return cursor.description and cursor.fetchall()
+"""
+SETUP = """
+import contextlib, django, threading, unittest
+django.setup()
+from shop.jobs import *
+raises = unittest.TestCase().assertRaisesRegex
+with connection.schema_editor() as editor:
+    for model in (Visit, Cart, Item):
+        editor.create_model(model)
+"""
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[3]), prepend=os.pathsep)
+    django_project.write({"shop/jobs.py": JOBS, "shop/models.py": MODELS})
+    configure({"LOCATION": "shop.journal"})
+
+
+@pytest.fixture
+def on_postgres(project: None, postgres_server: str, postgres_url: str) -> dict[str, Any]:
+    database, schema = postgres_database(postgres_server), postgres_url.rpartition("=")[2]
+    database["OPTIONS"]["options"] = f"-c search_path={schema}"
+    postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
+    configure({"LOCATION": "shop.journal"}, database)
+    return database
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.postgres)])
+def each_database(request: pytest.FixtureRequest) -> None:
+    if request.param == "postgres":
+        request.getfixturevalue("on_postgres")
+
+
+def run(program: str) -> None:
+    django_project.run(sys.executable, "-c", SETUP + program)
+
+
+def test_tables_do_not_depend_on_the_transactions(each_database: None) -> None:
+    run("""
+from tests.support.carts import DOUBLE, check_divisions
+
+def apply(db, event):
+    cart, _ = Cart.objects.get_or_create(id=event.stream)
+    cart.total += sum(item.cents for item in cart.items.all())
+    cart.save()
+    match event.operation:
+        case "add": cart.items.create(id=event.op_id, cents=5)
+        case "empty": cart.items.all().delete()
+        case "delete": cart.delete()
+        case "double": fetch(DOUBLE)
+
+check_divisions(lambda: connection, apply, fetch)
+""")
+
+
+def test_connection_and_transaction_of_the_caller_stay_open(each_database: None) -> None:
+    run("""
+def write_and_call():
+    opened = connection.connection
+    Visit.objects.create()
+    for call in (app.recover, carts.wait, app.check, carts.rebuild):
+        call()
+        assert connection.connection is opened, call
+        assert (Visit.objects.count(), Cart.objects.count()) == (1, 1), call
+    if connection.vendor == "postgresql":
+        assert fetch("SHOW idle_in_transaction_session_timeout") == [("0",)]
+
+app.journal.append("cart", 1, op_id="1")
+with transaction.atomic():
+    write_and_call()
+    transaction.set_rollback(True)
+
+transaction.set_autocommit(False)
+write_and_call()
+transaction.rollback()
+transaction.set_autocommit(True)
+
+write_and_call()
+
+connection.close()
+carts.wait()
+assert connection.connection is None
+""")
+
+
+def test_wait_fails_at_once_if_its_transaction_cannot_see_new_commits(each_database: None) -> None:
+    run("""
+app.recover()
+with transaction.atomic():
+    if connection.vendor == "postgresql":
+        fetch("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    Visit.objects.create()
+    carts.wait()
+    with raises(RuntimeError, "transaction cannot see new commits"):
+        carts.wait(app.journal.append("cart", 1, op_id="1").position)
+assert Visit.objects.count() == 1
+""")
+
+
+def test_wait_in_a_transaction_sees_the_first_run_of_a_read_model(on_postgres: object) -> None:
+    run("""
+app.journal.append("cart", 1, op_id="1")
+with transaction.atomic():
+    with raises(TimeoutError, "check that a worker"):
+        carts.wait(timeout=0.01)
+    worker = threading.Thread(target=app.recover)
+    worker.start()
+    worker.join()
+    carts.wait(timeout=0.01)
+""")
+
+
+def test_lost_connection_of_the_caller_is_replaced(on_postgres: object) -> None:
+    run("""
+with contextlib.suppress(django.db.OperationalError):
+    fetch("SELECT pg_terminate_backend(pg_backend_pid())")
+app.recover()
+""")
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_32_requests_write_and_wait_with_a_pool_of_four(
+    on_postgres: dict[str, Any], empty_postgres_journal: str, is_local: bool
+) -> None:
+    on_postgres["OPTIONS"]["pool"] = {"min_size": 4, "max_size": 4}
+    location = "shop.journal" if is_local else empty_postgres_journal
+    configure({"LOCATION": location}, on_postgres, ALLOWED_HOSTS=["*"], SECRET_KEY="test")
+    program = """
+from concurrent.futures import ThreadPoolExecutor
+from django.http import JsonResponse
+from django.test import Client
+from django.urls import path
+connection.close()
+pool_is_empty = threading.Barrier(4, timeout=60)
+
+def view(request, number):
+    with transaction.atomic() if number % 2 else contextlib.nullcontext():
+        Visit.objects.create()
+        pool_is_empty.wait()
+        carts.wait(app.journal.append(str(number), 1, op_id="1").position)
+        return JsonResponse({"found": Cart.objects.filter(id=number).exists()})
+
+def post(number):
+    with contextlib.closing(connection):  # A server does this, but the test client does not.
+        return Client().post(f"/{number}").json()
+
+django.conf.settings.ROOT_URLCONF = "__main__"
+urlpatterns = [path("<int:number>", view)]
+with ThreadPoolExecutor(32) as threads:
+    assert list(threads.map(post, range(32))) == [{"found": True}] * 32
+assert Visit.objects.count() == 32
+"""
+    with subprocess.Popen([sys.executable, "-m", "django", "journal_worker"]) as worker:
+        try:
+            run(program)
+        finally:
+            worker.terminate()
