@@ -49,7 +49,7 @@ def check_divisions(connect: Callable[[], Any], function: Callable[..., Any], fe
         with contextlib.closing(App(":memory:")) as app:
             model = app.read_model(connect, reset=["DELETE FROM shop_item", "DELETE FROM shop_cart"])(function)
             model.rebuild()
-            events: list[Committed] = []
+            events: list[Any] = []
             for transaction in transactions:
                 for cart, action in transaction:
                     events.append(app.journal.append(cart, action, op_id=str(len(events))))

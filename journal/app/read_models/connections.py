@@ -77,7 +77,7 @@ class Connection:
 async def acquire(stack: contextlib.AsyncExitStack, connect: Callable[[], Any], *, is_async: bool) -> Connection:
     """Get a connection from `connect`. The stack closes it or gives it back, if it belongs to the library."""
     # Calling a scoped session would return the caller's session, which looks like any other.
-    db = connect if _is_scoped_session(connect) else await resolved(connect())
+    db: Any = connect if _is_scoped_session(connect) else await resolved(connect())
 
     if is_instance(db, "sqlite3", "Connection"):
         stack.callback(db.close)  # Its own context manager would leave it open.
