@@ -11,6 +11,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, Protocol
 
+from journal._support import django_connections
 from journal._support.imports import is_instance
 from journal._support.marks import mark_misuse
 
@@ -53,7 +54,7 @@ def adapt(connection: Any) -> Database:
         connection = connection()
     if is_instance(connection, "sqlalchemy", "Connection") or is_instance(connection, "sqlalchemy.orm", "Session"):
         return _SqlAlchemy(connection)
-    if hasattr(connection, "in_atomic_block"):  # django.db.connection is a proxy, so isinstance does not work
+    if django_connections.is_connection(connection):
         return _Django(connection)
     raise mark_misuse(
         TypeError(
