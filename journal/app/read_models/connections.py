@@ -1,4 +1,4 @@
-"""Who owns the result of a read model's `connect`, and so may commit and close it.
+"""Ownership of the result of a read model's `connect`. Only the owner may commit and close it.
 
 - A scoped session belongs to the application. The library works in a new session from the same factory.
 - A Django connection belongs to the caller if it was open when the call began. See `django_connections`.
@@ -22,7 +22,7 @@ _FLUSHES_MAX: Final = 100
 
 @dataclass(frozen=True)
 class Connection:
-    """What one transaction of a read model runs on.
+    """The connection for one transaction of a read model.
 
     Attributes:
         db: The connection or session that the application's functions receive.
