@@ -6,6 +6,7 @@ from contextlib import closing
 from dataclasses import make_dataclass
 from pathlib import Path
 
+import httpx
 import pytest
 
 import journal
@@ -13,6 +14,7 @@ from journal._format.records import KINDS, StepRecord
 from journal._format.tables import CURSORS
 from journal._store import encode
 from journal.admin import Admin
+from journal.contrib import http
 from tests.integration.releases.beside import Version06
 from tests.support import rows
 from tests.support.migration import ROOT, OtherVersion, OtherVersionError
@@ -37,6 +39,31 @@ def test_0_6_reads_a_saved_cursor(old: Version06) -> None:
 
     with journal.open(restored) as j:
         assert j.cursor("report") == position
+
+
+def test_0_6_repeats_a_refused_effect_and_resolves_an_uncertain_one(old: Version06) -> None:
+    request = httpx.Request("POST", "https://example.com")
+    refusal = http.Rejected("404", request=request, response=httpx.Response(404))
+
+    def attempt(key: str, error: Exception, window: float | None = None) -> None:
+        def charge() -> None:
+            raise error
+
+        intent = journal.Intent(key, charge, idempotent=True, idempotency_window=window, permanent=http.Rejected)
+        j.recover(intents=lambda _: [intent], stream=key)
+
+    with journal.open(old.location) as j:
+        for key in ("a", "b"):
+            j.append(key, "book", op_id="1")
+            attempt(key, TimeoutError())
+            attempt(key, refusal)
+        attempt("b", refusal, window=1e-9)
+
+    states = old.evaluate("[f'{effect.phase} {effect.reason}' for effect in j.effects()]")
+    assert states == ["failed refused", "uncertain refused"]
+    old.check_journal()
+    old.run("j.resolve('b', journal.Accepted('found'), expected_position=j.record('b').position, reason='checked')")
+    assert old.evaluate("[j.run_effect(key, lambda: 'paid') for key in 'ab']") == ["paid", "found"]
 
 
 def test_0_6_finishes_a_waiting_job_without_repeating_its_effect(old: Version06) -> None:
