@@ -14,7 +14,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, NotPerformed, Uncertain
-from journal._core.effects import lost
+from journal._core.effects import lost, lost_rows
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall, wait_until
@@ -182,7 +182,7 @@ def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tm
         shop.j.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"])
     with (
         mock.patch("journal._store.PAGE_RECORDS", 2),
-        mock.patch.object(lost, "remember", partial(fail_in_last_batch, lost.remember)),
+        mock.patch.object(lost_rows, "remember", partial(fail_in_last_batch, lost_rows.remember)),
         pytest.raises(RuntimeError),
     ):
         shop.j.confirm_restored(logs=shop.logs)
