@@ -12,6 +12,7 @@ import sys
 import tracemalloc
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -164,6 +165,46 @@ def test_dry_run_has_totals_and_ignores_the_jump_of_an_earlier_restore() -> None
     assert "1 effect, 1 event. Warnings about the logs: 0." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
 
 
+def test_status_lists_the_effects_that_were_not_redone(app: App) -> None:
+    app.journal.backup("copy")
+    keys = {
+        f'["charge",{order}]': app.journal.run_effect(
+            ("charge", order), lambda: journal.current_attempt().idempotency_key
+        )
+        for order in range(12)
+    }
+    with journal.open("copy", grace=0) as j:
+        j.confirm_restored(logs=[LOG])
+        j.effect(("charge", 0), run=lambda: "again", reconcile=lambda _: "found")
+    del keys['["charge",0]']
+
+    (status,) = run_json("status", "copy")
+    short, full = run("status", "copy").stdout, run("status", "copy", "--full").stdout
+
+    assert {each["key"]: each["idempotency_key"] for each in status["not_redone"]} == keys
+    assert (short.count("succeeded"), "and 1 more" in short) == (10, True)
+    assert all(f"{idempotency_key}  {key}" in full for key, idempotency_key in keys.items())
+
+
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_imported_time_is_not_taken_for_the_time_of_the_backup(app: App, is_erased: bool) -> None:
+    def intents(_: object) -> list[journal.Intent]:
+        return [journal.Intent("k", lambda: "sent", idempotency_window=3600)]
+
+    at = datetime.now(UTC) if is_erased else datetime(2020, 1, 1, tzinfo=UTC)
+    app.journal.append("a", 1, op_id="1")
+    app.journal.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "operation": 1}])
+    app.journal.backup("copy")
+    app.journal.recover(intents=intents)
+
+    with journal.open("copy", grace=0) as j:
+        if is_erased:  # The time of the import is then unknown, so the window counts as closed.
+            Admin(j).erase_stream("b", **SIGNED)
+        j.confirm_restored(logs=[LOG])
+        assert bool(j.recover(intents=intents).stopped) == is_erased
+
+
 def test_cut_last_line_causes_only_a_warning(intent: str) -> None:
     LOG.write_text(intent + intent.partition("mail-17")[0] + "mail-1")
 
@@ -193,9 +234,16 @@ def test_bad_file_confirms_nothing(app: App, intent: str, damage: Callable[..., 
 
 
 @pytest.mark.parametrize("app", ["text"], indirect=True)
-def test_cut_line_that_hides_the_next_one_confirms_nothing(app: App, intent: str) -> None:
-    app.journal.step("quote", lambda: 1)
-    LOG.write_text(LOG.read_text().splitlines()[-1][:-5] + intent)
+@pytest.mark.parametrize(
+    "cut",
+    [
+        "step_recorded journal_id='{id}' position=3 key='quote' kind='durability/",
+        "effect_unresolved journal_id='{id}' key='k' reason='reconcile-failed' error='Time",
+        "a line of the applic",
+    ],
+)
+def test_cut_line_that_hides_the_next_one_confirms_nothing(app: App, intent: str, cut: str) -> None:
+    LOG.write_text(intent + cut.format(id=app.journal.journal_id) + intent)
 
     assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
 
@@ -254,7 +302,7 @@ def test_killed_confirmation_confirms_nothing_and_can_be_repeated(intent: str) -
     os.mkfifo("pipe")
     command = [sys.executable, "-m", "journal", *CONFIRM, "--logs", "pipe"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process, Path("pipe").open("w") as pipe:
-        pipe.writelines(intent.replace("mail-17", f"mail-{number}") for number in range(3_000))
+        pipe.writelines([intent] * 3_000)
         pipe.flush()
         process.kill()
         process.wait()
@@ -271,7 +319,9 @@ def test_killed_confirmation_confirms_nothing_and_can_be_repeated(intent: str) -
 @pytest.mark.parametrize("options", [[], ["--dry-run"]], ids=["confirm", "dry-run"])
 def test_memory_does_not_grow_with_the_logs(intent: str, options: list[str]) -> None:
     def peak_bytes(count: int) -> int:
-        lines = (json.loads(intent) | {"key": f"{count}-{number:0400}", "position": number} for number in range(count))
+        fields = json.loads(intent)
+        del fields["effect_digest"]
+        lines = (fields | {"key": f"{count}-{number:0400}", "position": number} for number in range(count))
         LOG.write_text("\n".join(map(json.dumps, lines)))
         tracemalloc.start()
         try:

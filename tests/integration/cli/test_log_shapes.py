@@ -1,11 +1,14 @@
-"""`journal audit logs` reads what real formatters write, inside the documented formats of transports."""
+"""`journal audit logs` and a restore read what real formatters write, inside the documented formats of transports."""
 
 from __future__ import annotations
 
 import contextlib
+import csv
+import gzip
 import io
 import json
 import logging
+import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -206,3 +209,53 @@ def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, sha
         j.confirm_restored(logs=[log])
         j.effect("receipt", run=lambda: sent.append("receipt"))
     assert sent == ["receipt"]
+
+
+KEY = ("mail", "ann@example.org")
+
+
+def lose_mail(directory: Path, shape: str) -> list[str]:
+    file = io.StringIO()
+    with journal.open(directory / "journal", logger=LOGGERS[shape](file)) as j:
+        j.backup(directory / "backup")
+        j.recover(intents=lambda _: [])  # Its line has no position.
+        j.effect(KEY, run=lambda: "sent")
+    return lines_of(file)
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, shape: str) -> None:
+    for log in kept_logs(tmp_path, lose_mail(tmp_path, shape)):
+        log.write_bytes(gzip.compress(log.read_bytes()))
+        with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
+            j.confirm_restored(logs=[log])
+            assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
+
+
+def as_csv(lines: list[str]) -> str:
+    file = io.StringIO()
+    csv.writer(file).writerows(("10:00", line) for line in lines)
+    return file.getvalue()
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path, shape: str) -> None:
+    lines = lose_mail(tmp_path, shape)
+    joined = r"line 1 of .*export has several log events; pass the original"
+    unreadable = r"cannot read line \d of .*export.*repair"
+    changed = r"key in line 2 of .*export does not match.*pass the original"
+    exports = {
+        as_csv(lines): f"{changed}|{unreadable}",
+        "\n".join(lines).replace("ann@", "***@"): changed,
+        json.dumps([{"message": line} for line in lines]): joined,
+        json.dumps({"records": lines}): joined,
+        json.dumps({"log": "\n".join(lines)}): joined,
+        json.dumps(lines) + "\n": f"{joined}|{unreadable}",
+        **{separator.join(lines[:2]): joined for separator in ("", " ", ",", "\r", "\\n", "#012")},
+    }
+    with journal.open(tmp_path / "backup") as j:
+        for text, message in exports.items():
+            (tmp_path / "export").write_bytes(text.encode())
+            with pytest.raises(ValueError, match=message):
+                j.confirm_restored(logs=[tmp_path / "export"])
+        assert Admin(j).status().restore_unconfirmed

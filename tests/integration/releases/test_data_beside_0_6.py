@@ -1,5 +1,6 @@
 """This version stores data, and a running 0.6 reads, verifies and backs it up. README.md shows how to add a test."""
 
+import logging
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -64,6 +65,32 @@ def test_0_6_repeats_a_refused_effect_and_resolves_an_uncertain_one(old: Version
     old.check_journal()
     old.run("j.resolve('b', journal.Accepted('found'), expected_position=j.record('b').position, reason='checked')")
     assert old.evaluate("[j.run_effect(key, lambda: 'paid') for key in 'ab']") == ["paid", "found"]
+
+
+def test_both_versions_restore_with_the_logs_of_both(old: Version06, tmp_path: Path) -> None:
+    logs = [str(tmp_path / "new.log"), str(tmp_path / "old.log")]
+    logger = logging.Logger("new", logging.INFO)  # noqa: LOG001 - not shared with other tests
+    with closing(logging.FileHandler(logs[0])) as handler, journal.open(old.location, logger=logger) as j:
+        logger.addHandler(handler)
+        j.backup(tmp_path / "for-new")
+        j.backup(tmp_path / "for-old")
+        j.effect(("mail", 1), run=lambda: "sent")
+    old.run(f"""
+import logging
+logging.basicConfig(level="INFO", filename={logs[1]!r}, force=True)
+j.effect(("mail", 2), run=lambda: "sent")
+logging.basicConfig(handlers=[logging.NullHandler()], force=True)
+
+with journal.open({str(tmp_path / "for-old")!r}, grace=0) as copy:
+    copy.confirm_restored(logs={logs!r})
+    for number in (1, 2):
+        assert isinstance(copy.effect(("mail", number), run=lambda: "again"), journal.Uncertain)
+""")
+
+    with journal.open(tmp_path / "for-new", grace=0) as copy:
+        copy.confirm_restored(logs=logs)
+        for number in (1, 2):
+            assert isinstance(copy.effect(("mail", number), run=lambda: "again"), journal.Uncertain)
 
 
 def test_0_6_finishes_a_waiting_job_without_repeating_its_effect(old: Version06) -> None:
