@@ -23,6 +23,7 @@ READINGS = {
     "together": [["older", "newer"]],
     "older-first": [["older"], ["newer"]],
     "newer-first": [["newer"], ["older"]],
+    "newer-again": [["older", "newer"], ["newer"]],
     "older-again": [["older"], ["newer"], ["older"], ["older"]],
 }
 
@@ -347,7 +348,7 @@ def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, re
     assert (len(shop.sent), outcome(shop)) == (2, "result-lost")
 
 
-@pytest.mark.parametrize("readings", ["older-first", "newer-first", "older-again"])
+@pytest.mark.parametrize("readings", ["older-first", "newer-first", "older-again", "newer-again"])
 @pytest.mark.parametrize(
     "older, newer, expected",
     [
