@@ -3,7 +3,7 @@
 import logging
 import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import make_dataclass
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from journal.contrib import http
 from tests.integration.releases.beside import Version06
 from tests.support import rows
 from tests.support.migration import ROOT, OtherVersion, OtherVersionError
+from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.needs("git history")
@@ -213,3 +214,34 @@ def test_module_from_this_checkout_fails_the_check(start_release: Callable[[str]
 
     with pytest.raises(AssertionError, match=r"imported from outside .*contrib"):
         process.check_imports()
+
+
+def test_0_6_keeps_the_logged_failures_and_jobs_of_a_restore(
+    old: Version06, new_journal_location: Callable[[], str], tmp_path: Path
+) -> None:
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [new_journal_location()])
+
+        @shop.app.effect(once_per=lambda what: what, permanent=PermissionError)
+        def send(what: str) -> None:
+            if what == "express" and not shop.sent:
+                raise PermissionError
+            shop.send(what)
+
+        @shop.app.handler
+        def order(_: Placed) -> None:
+            try:
+                send("express")
+            except journal.EffectFailedError:
+                send("refund" if shop.sent else "ship")
+
+        order.submit(Placed(), id="7")
+        shop.lose(shop.app.recover)
+        shop.j.confirm_restored(logs=shop.logs)
+
+        old.run(f"j.close(); location = {shop.location!r}; j = journal.open(location)")
+        with shop.app.override(old.check_journal()):
+            shop.j.confirm_restored()
+            shop.app.recover()
+            assert [record.reason for record in shop.j.effects()] == ["permanent", "arguments-changed"]
+        assert shop.sent == ["ship"]
