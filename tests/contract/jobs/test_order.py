@@ -13,6 +13,7 @@ from journal._core.jobs.running.recording import JobRecorder
 from tests.support.service import Site
 from tests.support.stubs import Boom
 from tests.support.threads import BackgroundCall
+from tests.support.timed_tasks import SCENARIOS, TimedTasks
 
 
 @pytest.mark.slow
@@ -301,3 +302,16 @@ def test_check_continues_after_a_repeated_call_with_a_new_timeout(site: Site) ->
 
     (finding,) = site.app.check()
     assert "book" in finding.problem
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_cancellation_during_a_call_does_not_change_the_order_of_replays(app: App, scenario: str) -> None:
+    tasks = TimedTasks(app)
+    job = tasks.work.submit(scenario, id="1")
+    app.recover()
+    for number in range(2):
+        job.deliver("replay", True, id=str(number))
+        app.recover()
+
+    first, *replays = tasks.executions
+    assert replays == [first, first]

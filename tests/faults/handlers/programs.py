@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import random
+import sys
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
@@ -16,6 +17,8 @@ PATHS_MAX: Final = 500
 TIMEOUTS_SECONDS: Final = (0.02, 0.1, 0.3)
 LONG_SECONDS: Final = 1.5
 """A wait of this length suspends the job, even in a branch."""
+SHARING: Final = range(9, sys.maxsize, 10)
+"""The numbers of the programs whose tasks share calls under timeouts."""
 
 
 @dataclass(frozen=True)
@@ -93,6 +96,8 @@ class _TooManyPathsError(Exception):
 def generate(seed: int, number: int) -> Program:
     """Return one of a seed's programs."""
     source = random.Random(f"{seed}/{number}")
+    if number in SHARING:
+        return _Generator(source).sharing_program()
     while True:
         try:
             return _Generator(source).program()
@@ -123,7 +128,7 @@ def _quoted(site: str) -> str:
 
 
 class _Generator:
-    """Each public method but `program` returns one kind of statement."""
+    """Each public method but `program` and `sharing_program` returns one kind of statement."""
 
     def __init__(self, source: random.Random) -> None:
         self._random = source
@@ -140,6 +145,39 @@ class _Generator:
             body = self._join([body, Code([place.call("app.sleep", '"last"', 0.1)]), self.effect(place)])
         source = "\n".join(body.under("async def handle():" if place.is_async else "def handle():"))
         return Program(source, place.is_async, body.paths, frozenset(self._choices), self._events)
+
+    def sharing_program(self) -> Program:
+        """Return tasks that have timeouts around the same `once_per` calls.
+
+        These timeouts can only expire during a call, which is recorded. They are no choice, so the job must complete.
+        """
+        place = Place(is_async=True)
+        shared = [
+            place.call("send_once", '"shared"', self._random.choice((0.05, 0.2, 0.4)), '"none"'),
+            place.call("decide_once", '"common"', self._seconds(), '"none"'),
+        ]
+        names = [f"f{next(self._numbers)}" for _ in range(self._random.randint(2, 3))]
+        tasks = [self._sharing_task(place, name, shared) for name in names]
+        ending = Code([f"await gather({', '.join(names)})", place.call("app.sleep", '"last"', 0.1)])
+        body = self._join([*tasks, ending, self.effect(place)])
+        source = "\n".join(body.under("async def handle():"))
+        return Program(source, place.is_async, body.paths, frozenset(), [])
+
+    def _sharing_task(self, place: Place, name: str, shared: list[str]) -> Code:
+        calls = Code(self._random.sample(shared, self._random.choice((1, 2, 2))))
+        performs = _performs("shared") if shared[0] in calls.lines else NOTHING
+        seconds = self._random.choice((*TIMEOUTS_SECONDS, 60))
+        timed = Code(calls.under(f"async with asyncio.timeout({seconds}):"))
+        late, in_time = self._effect_with_id(place), self._effect_with_id(place)
+        lines = self.step(place).lines if self._random.random() < 0.5 else []
+        lines += [*timed.under("try:"), *late.under("except TimeoutError:"), *in_time.under("else:")]
+        paths = _then(_cut_short(performs), late.paths) | _then(performs, in_time.paths)
+        return Code(Code(lines).under(f"async def {name}():"), paths)
+
+    def _effect_with_id(self, place: Place) -> Code:
+        """Return an effect that gets another argument if the tasks of a replay continue in another order."""
+        site = self._site("e", place)
+        return Code([f"await label({_quoted(site)}, await new_id())"], _performs(site))
 
     def _site(self, letter: str, place: Place) -> str:
         return f"{letter}{next(self._numbers)}{place.suffix}"

@@ -10,6 +10,7 @@ import signal
 import sys
 import threading
 import time
+import uuid
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -132,7 +133,19 @@ class Service:
         self._declare(app.effect, "notify", providers.perform, on_uncertain="raise")
         self._declare(app.effect, "offer", providers.perform, on_exhausted="raise", retry=Retry(2, initial=0.02))
         self._declare(app.step, "decide", providers.decide)
-        for name in ("send", "send_async", "offer", "offer_async"):
+        self._declare(app.effect, "send_once", providers.perform, once_per=lambda job, site: (job, site))
+        self._declare(app.step, "decide_once", providers.decide, once_per=lambda job, site: (job, site))
+
+        @app.step
+        async def new_id(job: str) -> str:
+            return uuid.uuid4().hex
+
+        @app.effect(retry=RETRY)
+        async def label(job: str, site: str, label_id: str) -> Any:
+            return providers.perform(job, site, "none")
+
+        self._functions.update(new_id=new_id, label=label)
+        for name in ("send", "send_async", "offer", "offer_async", "send_once_async", "label"):
             self._functions[name].reconcile(lambda job, site: providers.look_up(job, site))  # noqa: PLW0108 - named
 
         @app.handler(retry=RETRY)

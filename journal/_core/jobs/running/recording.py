@@ -14,7 +14,7 @@ from journal._codec.keys import decode_key
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import appended, combine, supersede
-from journal._core.jobs.running.branches import CallId, OpenCall, call_id, first_position
+from journal._core.jobs.running.branches import CallId, OpenCall, answer_position, call_id, first_position
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import Log, Pause, Steps, Suspended
@@ -80,7 +80,14 @@ class Recorder:
         at, writes = self.app.ctx.now(), []
         for update in updates:
             row = self.calls.get(call_id(update.call)) or Row(b"", 0, update.call)
-            writes.append(supersede(row, at, **{"first": first_position(row), "traceback": None, **update.fields}))
+            keeps_answer = row.record.answer is not None and "answer" not in update.fields
+            fields = {
+                "first": first_position(row),
+                "answer_position": answer_position(row) if keeps_answer else 0,
+                "traceback": None,
+                **update.fields,
+            }
+            writes.append(supersede(row, at, **fields))
         return combine(writes)
 
     def note_result(self, own: Write, result: Receipt | Conflict) -> None:
@@ -179,11 +186,16 @@ class JobRecorder(Recorder):
                 self._check_claim(self.claim)
         super().note_result(own, result)
 
-    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
-        """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
+    def with_note(self, call: CallRecord) -> CallRecord:
+        """Return the latest record of a call, as it will be once its note is stored."""
         known = self._history.record_of(call) or call
         if note := self.notes.get(call_id(call)):
-            known = msgspec.structs.replace(known, **note.fields)
+            return msgspec.structs.replace(known, **note.fields)
+        return known
+
+    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
+        """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
+        known = self.with_note(call)
         follows_cancellation = known.kind == "step" and seen_outcome == "failed" and known.cancelled_after > 0
         # A later use must not move the first one.
         if known.has_turns and (known.seen_outcome == seen_outcome or (follows_cancellation and known.outcome)):
