@@ -219,6 +219,7 @@ def test_effects_performed_after_backup_are_not_repeated(
         send(j, key)
     j.close()
     restored_journal = open_journal(destination)
+    restored_journal.confirm_restored(trust_lookups=True)
 
     vias = [send(restored_journal, key).via for key in keys]
 
@@ -233,7 +234,7 @@ def test_new_effect_in_copy_is_held_until_confirmation(
     copy(j, destination)
     restored_journal = open_journal(destination)
 
-    for reconcile in (Stub(None), Stub(NotPerformed("no")), None):
+    for reconcile in (Stub(None), Stub(NotPerformed("no")), Stub("another call's result"), None):
         with pytest.raises(EffectUnresolvedError) as caught:
             restored_journal.effect("a", run=unused(), reconcile=reconcile)
         assert (caught.value.reason, phases(restored_journal, "a")) == ("restored", [])
@@ -251,6 +252,7 @@ def test_failed_reconcile_in_copy_is_retried(j: Journal, open_journal: Open, des
 
     assert caught.value.reason == "reconcile-failed"
     assert phases(restored_journal, "a") == []
+    restored_journal.confirm_restored(trust_lookups=True)
     assert restored_journal.effect("a", run=unused(), reconcile=Stub("a!")) == Accepted("a!", "reconcile")
 
 
@@ -263,10 +265,11 @@ def test_effect_that_failed_before_backup_is_reconciled(
     copy(j, destination)
     restored_journal = open_journal(destination)
 
-    assert restored_journal.effect("a", run=unused(), reconcile=Stub("a!")) == Accepted("a!", "reconcile")
     with pytest.raises(journal.EffectFailedError):  # This failure is newer than the backup.
         restored_journal.effect("b", run=Stub(NotPerformed("no")), reconcile=Stub(NotPerformed("no")))
     assert accept(restored_journal, "b") == Accepted("proof", "run")
+    restored_journal.confirm_restored(trust_lookups=True)
+    assert restored_journal.effect("a", run=unused(), reconcile=Stub("a!")) == Accepted("a!", "reconcile")
 
 
 def test_run_effect_is_rejected_until_the_copy_is_confirmed(
@@ -328,7 +331,7 @@ def test_copy_reuses_steps_and_settled_effects(j: Journal, open_journal: Open, d
 
 
 @pytest.mark.parametrize("concurrency", [1, 3])
-def test_recovery_of_copy_reconciles_and_holds_new_effects(
+def test_recovery_of_unconfirmed_copy_accepts_and_runs_no_new_effect(
     j: Journal, open_journal: Open, destination: Path, provider: FileProvider, concurrency: int
 ) -> None:
     for number in range(4):
@@ -353,10 +356,10 @@ def test_recovery_of_copy_reconciles_and_holds_new_effects(
 
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
 
-    assert settled == 2
-    assert (settled.reconciled, settled.ran) == (2, 0)
+    assert settled == 0
+    assert (settled.reconciled, settled.ran) == (0, 0)
     assert settled.stopped is not None
-    assert (settled.stopped.reason, settled.stopped.key) == ("unresolved", ("mail", 2))
+    assert (settled.stopped.reason, settled.stopped.key) == ("unresolved", ("mail", 0))
     assert [len(provider.deliveries(("mail", number))) for number in range(3)] == [1, 1, 0]
 
 

@@ -147,7 +147,7 @@ class Audit:
         if is_probe and self._lookups.get((process, key), (-1,))[0] == self.position(key):
             self._lookups[process, key] = (row.position, 0)
         problem = self._event_problem(process, key, row)
-        if entry.phase is INTENT and self._is_held(key) and not (is_probe and last_of_commit.phase is ACCEPTED):
+        if entry.phase is INTENT and self._is_held(key):
             problem = "held effect was started"
         self.sim.check(problem is None, str(problem), key, row.position)
 
