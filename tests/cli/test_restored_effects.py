@@ -3,7 +3,7 @@
 import shlex
 import uuid
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Literal
 
@@ -13,6 +13,7 @@ import journal
 from journal import App
 from journal.admin import Admin
 from tests.support.cli import json_logger, run
+from tests.support.restores import Shop, hold_refund
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +43,8 @@ def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
 
 def run_printed(copy: str, option: str) -> str:
     (line,) = (line for line in run("status", copy).stdout.splitlines() if option in line)
-    _, command, _, *options = shlex.split(line.replace("RESULT", "null"))  # A printed URL has no credentials.
+    line = line.replace("RESULT", "null").replace("JOB_ID", "7")
+    _, command, _, *options = shlex.split(line)  # A printed URL has no credentials.
     result = run(command, copy, *options)
     assert result.exit_code == 0, result.output
     return result.stdout
@@ -137,3 +139,31 @@ def test_status_shows_the_window_until_it_ends(app: App, copy: str) -> None:
     with app.override(copy):
         app.journal.confirm_restored(look_up_for=0)
     assert "look up first" not in run("status", copy).stdout
+
+
+@pytest.mark.parametrize("has_cleanup", [False, True])
+@pytest.mark.parametrize(
+    "commands, status, refunds, later_refunds",
+    [
+        (["--not-performed"], "completed", 1, 1),
+        (["journal cancel", "--not-performed"], "cancelled", 0, 1),
+        (["--accepted"], "completed", 0, 0),
+    ],
+    ids=["run", "decline", "accept"],
+)
+def test_held_call_is_decided_with_the_printed_commands(
+    tmp_path: Path, copy: str, *, commands: list[str], status: str, refunds: int, later_refunds: int, has_cleanup: bool
+) -> None:
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [copy])
+        refund = hold_refund(shop, has_cleanup=has_cleanup)
+    for command in commands:
+        run_printed(copy, command)
+        with shop.app.override(copy):
+            shop.app.recover()
+
+    assert (run("status", copy).exit_code, shop.sent.count("refund")) == (0, refunds)
+    with shop.app.override(copy):
+        assert [job.status for job in shop.app.jobs()] == [status]
+        refund("7")
+    assert shop.sent.count("refund") == later_refunds

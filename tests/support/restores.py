@@ -24,6 +24,7 @@ class Shop:
         self.logs = [folder / "old.log"]
         logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
+        stack.callback(logger.handlers.clear)  # A closed handler would open its file again.
         self.clock = ManualClock()
         self.app = App(folder / "live", operation=Placed, grace=0, logger=logger, clock=self.clock)
         stack.callback(self.app.close)
@@ -81,3 +82,38 @@ def deny(shop: Shop) -> None:
 
 def clear(shop: Shop) -> None:
     shop.j.clear_effect("k", reason="send it again")
+
+
+def hold_refund(shop: Shop, *, has_cleanup: bool = False) -> Callable[[str], None]:
+    """Park job `7` of `fulfil` at a refund, because it had shipped before a restore. Return that effect."""
+    app = shop.app
+
+    @app.effect
+    def send(what: str) -> None:
+        shop.send(what)
+
+    @app.effect(once_per=lambda order: order, on_uncertain="continue")
+    def refund(order: str) -> None:
+        shop.send("refund")
+
+    @app.step
+    def is_in_stock() -> bool:
+        return not shop.sent
+
+    options: dict[str, Any] = {"cleanup": [send]} if has_cleanup else {}
+
+    @app.handler(**options)
+    def fulfil(_: Placed) -> None:
+        if is_in_stock():
+            send("parcel")
+        else:
+            refund("7")
+
+    def place() -> None:
+        fulfil.submit(Placed(), id="7")
+        app.recover()
+
+    shop.lose(place)
+    shop.j.confirm_restored(logs=shop.logs)
+    place()
+    return refund
