@@ -5,7 +5,6 @@ import contextlib
 import gc
 import os
 import secrets
-import subprocess
 import sys
 import tempfile
 from collections import Counter
@@ -14,7 +13,7 @@ from pathlib import Path
 import journal
 from tests.faults.deployments.campaign import WAYS, Deployment, Outcome, concerns
 from tests.faults.deployments.changes import HURRIED, SAFE, Change
-from tests.support.migration import COMMITS, ROOT
+from tests.support.migration import ROOT, run_with_release
 from tests.support.postgres import Cluster, cluster_root, sql, with_schema
 
 LIBRARY = Path(journal.__file__).resolve().parents[1]
@@ -29,7 +28,7 @@ def main() -> int:
     parser.add_argument("--way", action="append", choices=WAYS)
     options = parser.parse_args()
     if options.library and LIBRARY == ROOT:
-        return run_with_library(options.library)
+        return run_with_release(options.library, "tests.faults.deployments", sys.argv[1:])
 
     print("library:", LIBRARY)
     gc.freeze()  # Otherwise each child's collector copies the pages that it shares with this process.
@@ -43,15 +42,6 @@ def main() -> int:
         failures += run("safe ways", SAFE, server, options)
     print("\n".join(failures) or "all outcomes are as expected")
     return 1 if failures else 0
-
-
-def run_with_library(release: str) -> int:
-    with tempfile.TemporaryDirectory() as directory:
-        archive = subprocess.check_output(["git", "archive", COMMITS[release], "journal", "recovery"], cwd=ROOT)
-        subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join([directory, str(ROOT)])}
-        command = [sys.executable, "-m", "tests.faults.deployments", *sys.argv[1:]]
-        return subprocess.call(command, cwd=directory, env=environment)
 
 
 def start_server() -> str:

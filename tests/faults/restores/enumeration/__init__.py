@@ -1,0 +1,1 @@
+"""Runs every short history of one effect, with backups and restores."""

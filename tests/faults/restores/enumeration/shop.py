@@ -1,0 +1,177 @@
+"""A shop that ships one order, or refunds it if the shipment fails, and the shop's operator."""
+
+import contextlib
+import itertools
+import logging
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import journal
+from journal import Accepted, App, Intent, NotPerformed, Retry, current_attempt
+from journal.admin import Admin
+from journal.errors import EffectFailedError, EffectUncertainError, EffectUnresolvedError
+from journal.testing import ManualClock
+from tests.faults.restores.enumeration.provider import RECEIPT, WINDOW_SECONDS, Answer, DeclinedError, Provider
+
+ORDER = "order-7"
+CALL_INTERVAL_SECONDS = 60
+_LENIENT = {"on_uncertain": "continue", "on_exhausted": "raise", "retry": Retry(attempts=2, jitter=False)}
+_ONCE = {"once_per": lambda order: order}
+ROUTES: dict[str, dict[str, Any]] = {
+    "job": {},
+    "lenient-job": _LENIENT | _ONCE,
+    "direct": _ONCE,
+    "intent": {},
+}
+"""The ways to call the effect, and its options for each."""
+
+
+class Kind(NamedTuple):
+    route: str
+    guarantee: str
+    lookup: str
+
+    def __str__(self) -> str:
+        return "/".join(self)
+
+
+class Shop:
+    """Starts with a backup from before the order, and keeps complete logs."""
+
+    def __init__(self, kind: Kind, directory: Path, stack: contextlib.ExitStack) -> None:
+        self.kind = kind
+        self.is_confirmed = True
+        self.has_finished = False
+        self.has_resent = False
+        self.has_shipped_early = False  # An attempt from the backup was retried before the confirmation.
+        self.decisions = 0
+        self._has_restored_attempt = False
+        self._stack = stack
+        self._paths = (directory / str(number) for number in itertools.count())
+        self._clock = ManualClock()
+        self.provider = Provider(kind.guarantee, kind.lookup, self._clock)
+        self._log = directory / "shop.log"
+        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other histories
+        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self._log))))
+        self._app = App(next(self._paths), grace=0, concurrency=1, clock=self._clock, logger=logger)
+        stack.callback(self._app.close)
+        self._declare()
+        self.j = self._app.journal
+        self.j.append("shop", "opened", op_id="opened")  # This gives the backup a time, and the log a line.
+        self.back_up()
+
+    def call(self, answer: Answer) -> None:
+        """Repeat the client's request, and run the work that is due."""
+        self._clock.advance(CALL_INTERVAL_SECONDS)
+        self.provider.answer = answer
+        shipments = self.provider.shipments
+        is_early_retry = self._has_restored_attempt and not self.is_confirmed
+        self.has_finished = self._request()
+        if is_early_retry and self.provider.shipments > shipments:
+            self.has_shipped_early = True
+
+    def back_up(self) -> None:
+        self._backup = next(self._paths)
+        self.j.backup(self._backup)
+        self.backup_head = self.j.head()
+
+    def restore(self) -> None:
+        self._clock.advance(1)
+        location = next(self._paths)
+        journal.restore(self._backup, location, clock=self._clock)
+        self._stack.enter_context(self._app.override(location))
+        self.is_confirmed = False
+        self._has_restored_attempt = any(self.j.effects())
+
+    def confirm(self) -> None:
+        self.j.confirm_restored(logs=[self._log])
+        self.is_confirmed = True
+
+    def needs_operator(self) -> bool:
+        return any(self.j.effects(phase="uncertain")) or any(self._app.jobs(status="parked"))
+
+    def decide(self) -> None:
+        """Answer from the provider's ledger, and retry a job that is parked for another reason."""
+        self.decisions += 1
+        admin = Admin(self.j)
+        if self.provider.is_refunded:  # `NotPerformed` would ship the order.
+            for job in list(self._app.jobs(status="parked")):
+                admin.cancel(job.handler, job.id, actor="operator", reason="refunded")
+            return
+        has_continued = any(self._app.jobs(status="completed"))
+        for record in list(self.j.effects(phase="uncertain")):
+            is_refund = "refund" in str(record.key)
+            if is_refund and self.provider.shipments:
+                admin.cancel("fulfil", ORDER, actor="operator", reason="shipped")
+                continue
+            self.has_resent = has_continued and not self.provider.shipments
+            admin.resolve(
+                record.key,
+                Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
+                resend=self.has_resent,
+                expected_position=record.position,
+                actor="operator",
+                reason="checked",
+            )
+        for job in list(self._app.jobs(status="parked")):
+            admin.retry(job.handler, job.id, actor="operator", reason="the provider is back")
+
+    def _declare(self) -> None:
+        app = self._app
+        idempotent = {"plain": False, "idempotent": True, "expiring": WINDOW_SECONDS}[self.kind.guarantee]
+
+        @app.effect(idempotent=idempotent, permanent=DeclinedError, **ROUTES[self.kind.route])
+        def ship(order: str) -> str:
+            return self._send()
+
+        if self.kind.lookup != "none":
+            ship.reconcile(self._look_up)
+
+        @app.effect(idempotent=True)
+        def refund() -> None:
+            self.provider.refund()
+
+        @app.handler
+        def fulfil(order: str) -> None:
+            try:
+                ship(order)
+            except EffectFailedError:
+                refund()
+
+        self._ship = ship
+        self._fulfil = fulfil
+
+    def _request(self) -> bool:
+        if self.kind.route == "intent":
+            self.j.append("orders", ORDER, op_id=ORDER)
+            return not self.j.recover(intents=self._intents, stream="orders").stopped
+        if self.kind.route == "direct":
+            return self._call_directly()
+        job = self._fulfil.submit(ORDER, id=ORDER)
+        self._app.recover()
+        return job.info().status in {"completed", "cancelled"}
+
+    def _call_directly(self) -> bool:
+        try:
+            self._ship(ORDER)
+        except EffectFailedError:
+            self.provider.refund()
+        except (EffectUncertainError, EffectUnresolvedError, NotPerformed, TimeoutError):
+            return False
+        return True
+
+    def _intents(self, _event: object) -> list[Intent]:
+        intent = Intent(
+            ORDER,
+            run=self._send,
+            reconcile=None if self.kind.lookup == "none" else lambda _: self._look_up(),
+            idempotent=self.kind.guarantee != "plain",
+            idempotency_window=WINDOW_SECONDS if self.kind.guarantee == "expiring" else None,
+        )
+        return [intent]
+
+    def _send(self) -> str:
+        return self.provider.ship(current_attempt().idempotency_key)
+
+    def _look_up(self) -> str | None:
+        return self.provider.look_up(current_attempt().idempotency_key)
