@@ -8,10 +8,12 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
+from typer.testing import CliRunner
 
 import journal
 from journal import App
 from journal.admin import Admin
+from journal.cli.app import app as cli
 from tests.support.cli import json_logger, run
 from tests.support.restores import Shop, hold_refund
 
@@ -167,3 +169,21 @@ def test_held_call_is_decided_with_the_printed_commands(
         assert [job.status for job in shop.app.jobs()] == [status]
         refund("7")
     assert shop.sent.count("refund") == later_refunds
+
+
+@pytest.mark.parametrize("has_cleanup", [False, True])
+@pytest.mark.parametrize("options", [["7", "--not-performed", "was held"], []], ids=["option", "prompt"])
+def test_resolve_does_not_offer_to_send_a_declined_call(tmp_path: Path, options: list[str], has_cleanup: bool) -> None:
+    copy = str(tmp_path / "copy")
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [copy])
+        hold_refund(shop, has_cleanup=has_cleanup)
+    run_printed(copy, "journal cancel")
+    with shop.app.override(copy):
+        shop.app.recover()
+
+    result = CliRunner().invoke(cli, ["resolve", copy, *options, "--reason", "declined"], input="no\n")
+
+    assert result.exit_code == 0, result.output
+    assert "resend" not in result.output.lower()
+    assert ("cancelled job's cleanup" if has_cleanup else "has declined it") in result.output
