@@ -15,6 +15,7 @@ import pytest
 import journal
 from journal import Accepted, Intent, NotPerformed, Uncertain
 from journal._core.effects import lost, lost_rows
+from journal._store import LOST, LOST_GROUPS, RESTORED_KEY
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall, wait_until
@@ -397,6 +398,25 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     detail = Admin(shop.j).effect("k")
     assert detail is not None
     assert (provider.call_count, detail.may_have_happened) == (2, True)
+
+
+@pytest.mark.parametrize("shop", ["lmdb"], indirect=True)  # The original journal is always a file.
+def test_journal_that_was_never_restored_reads_nothing_about_restores(shop: Shop) -> None:
+    mail = shop.app.effect(name="mail", once_per=lambda what: what)(shop.send)
+    notify: Any = shop.app.handler(name="notify")(lambda _: mail("in a job"))
+    notify.submit(Placed(), id="1")
+    store = shop.j._store
+    with (
+        mock.patch.object(store, "get", wraps=store.get) as get,
+        mock.patch.object(store, "scan", wraps=store.scan) as scan,
+    ):
+        shop.app.recover()
+        mail("direct")
+    keys = [key for call in get.call_args_list for key in call.args[0]]
+    keys += [call.args[0] for call in scan.call_args_list]
+    assert shop.sent == ["in a job", "direct"]
+    assert keys
+    assert [key for key in keys if key.startswith((RESTORED_KEY, LOST, LOST_GROUPS))] == []
 
 
 def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
