@@ -178,7 +178,7 @@ def test_resolve_does_not_offer_to_send_a_declined_call(tmp_path: Path, options:
     with ExitStack() as stack:
         shop = Shop(tmp_path, stack, [copy])
         hold_refund(shop, has_cleanup=has_cleanup)
-    run_printed(copy, "journal cancel")
+    assert run("cancel", copy, "7", "--reason", "declined").exit_code == 0
     with shop.app.override(copy):
         shop.app.recover()
 

@@ -100,7 +100,7 @@ def hold_refund(shop: Shop, *, has_cleanup: bool = False) -> Callable[[str], Non
     def is_in_stock() -> bool:
         return not shop.sent
 
-    options: dict[str, Any] = {"cleanup": [send]} if has_cleanup else {}
+    options: dict[str, Any] = {"cleanup": [refund]} if has_cleanup else {}
 
     @app.handler(**options)
     def fulfil(_: Placed) -> None:
