@@ -1,51 +1,38 @@
-"""The course of a drill, and its verdict.
-
-An operator decides every uncertain effect correctly in the end, so each order must be delivered exactly once.
-"""
+"""The course of a drill: orders, kills, backups, restores, retries and decisions."""
 
 import itertools
 import random
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 import journal
 from tests.faults.crash.support.processes import KILLED, Process, Processes
-from tests.faults.restores.provider import JOB_ROUTES, KILLS, KINDS, ROUTES, Order, Provider
+from tests.faults.restores.provider import (
+    JOB_KINDS,
+    JOB_ROUTES,
+    KILLS,
+    KINDS,
+    REFUND_ROUTES,
+    ROUTES,
+    STAMPED_ROUTES,
+    Order,
+    Provider,
+)
 from tests.faults.restores.service import serve
+from tests.faults.restores.verdict import Result
 from tests.support.lines import read_lines
 
-PAIRS = [(kind, route) for kind, route in itertools.product(KINDS, ROUTES) if kind != "random" or route in JOB_ROUTES]
-"""Every kind of effect on every route. Only a job has steps."""
+PAIRS = [
+    (kind, route)
+    for kind, route in itertools.product(KINDS, ROUTES)
+    if route in JOB_ROUTES or kind not in JOB_KINDS
+    if kind != "random" or route not in {*STAMPED_ROUTES, "stock"}
+]
+"""Every kind of effect on every route. A random argument in a new job, or before a new decision, is a known limit."""
+PAIRS_WITHOUT_LOGS = [(kind, route) for kind, route in PAIRS if route not in {*STAMPED_ROUTES, *REFUND_ROUTES}]
+"""Only the logs protect work that is decided again."""
 CUSTOMERS = 3  # With so few, a lookup by customer nearly always finds another order.
-ROUNDS_MAX = 8  # Each of a chain's two effects may need a decision after a restore, and another after each kill.
-
-
-@dataclass
-class Result:
-    effects: list[Order]
-    repeated: list[Order]
-    lost: list[Order]
-    decided: set[str]
-    faults: list[list[str]]
-
-    def violations(self, *, has_logs: bool) -> list[tuple[str, Order]]:
-        """Return the repeats and losses that the guarantees do not allow."""
-        repeated = [each for each in self.repeated if has_logs or each.kind not in {"blind", "random"}]
-        lost = [each for each in self.lost if not self._may_lose(each, has_logs=has_logs)]
-        return [("repeated", each) for each in repeated] + [("lost", each) for each in lost]
-
-    def _may_lose(self, order: Order, *, has_logs: bool) -> bool:
-        # Until the confirmation, direct calls and `recover` accept what a lookup finds.
-        is_excused = any([order.name, each] in self.faults for each in ("kill-before", "mistaken-before-confirmation"))
-        return order.kind == "customer" and (is_excused or not has_logs)
-
-    def __str__(self) -> str:
-        kills = sum(fault in KILLS for _, fault in self.faults)
-        return (
-            f"{len(self.effects)} effects, {kills} kills, {len(self.repeated)} repeated, {len(self.lost)} lost, "
-            f"{len(self.decided)} left to an operator"
-        )
+ROUNDS_MAX = 12  # Each of a saga's three effects may need a decision after a restore, and another after each kill.
 
 
 class Drill:
@@ -61,20 +48,23 @@ class Drill:
         self._random = random.Random(seed)
         self._provider = Provider(directory)
         self._orders: list[Order] = []
-        self._effects: list[Order] = []
+        self._pairs = PAIRS
         self._backups = 0
+        self._sent_unconfirmed: set[str] = set()
 
     def run(self, *, has_logs: bool, reuses_backup: bool = False, look_up_for: int | None = None) -> Result:
+        self._pairs = PAIRS if has_logs else PAIRS_WITHOUT_LOGS
         self._serve(self._new_orders(6))
         self._serve(self._new_orders(12), restarts=False)
         self.back_up()
-        self._serve(self._new_orders(len(PAIRS)))
+        self._serve(self._new_orders(33))
         for is_first in (True, False):
             self._serve(self._new_orders(6), restarts=False)
-            (self.directory / "unconfirmed").touch()
+            self._disturb(self._orders, fault_share=0.03, stock_share=0.7)
             self.restore()
+            delivered = self._provider.counts()
             self._serve(self._retries(0.2) + self._new_orders(4))
-            (self.directory / "unconfirmed").unlink()
+            self._sent_unconfirmed.update(self._provider.counts() - delivered)
             with journal.open(self.location) as j:
                 j.confirm_restored(
                     logs=sorted(self.directory.glob("*.log")) if has_logs else (), look_up_for=look_up_for
@@ -107,14 +97,20 @@ class Drill:
         return process.wait()
 
     def _new_orders(self, count: int) -> list[Order]:
-        for kind, route in self._random.sample(PAIRS, count):
+        for kind, route in self._random.sample(self._pairs, count):
             order = Order(f"order-{len(self._orders)}", kind, route, self._random.randrange(CUSTOMERS))
             self._orders.append(order)
-            for effect in [order, order.follow_up()] if route == "chain" else [order]:
-                self._effects.append(effect)
-                if self._random.random() < 0.25:
-                    self.plant(effect, self._random.choice([*KILLS, "refuse"]))
+        self._disturb(self._orders[-count:], fault_share=0.18, stock_share=0.3)
         return self._orders[-count:]
+
+    def _disturb(self, orders: list[Order], *, fault_share: float, stock_share: float) -> None:
+        """Plant faults in some effects, and change whether some orders are in stock. Each begins as sold out."""
+        for order in orders:
+            if self._random.random() < stock_share:
+                self._provider.toggle_stock(order)
+            for effect in order.effects():
+                if self._random.random() < fault_share:
+                    self.plant(effect, self._random.choice([*KILLS, "refuse"]))
 
     def _retries(self, share: float) -> list[Order]:
         return self._random.sample(self._orders, int(share * len(self._orders)))
@@ -132,11 +128,10 @@ class Drill:
                 return None
 
     def _result(self) -> Result:
-        counts = self._provider.counts()
         return Result(
-            effects=self._effects,
-            repeated=[each for each in self._effects if counts[each.name] > 1],
-            lost=[each for each in self._effects if not counts[each.name]],
-            decided=set(read_lines(self.directory / "decisions")),
+            effects=[effect for order in self._orders for effect in order.effects()],
+            deliveries=self._provider.counts(),
+            decisions=read_lines(self.directory / "decisions"),
             faults=self._provider.faults(),
+            sent_unconfirmed=self._sent_unconfirmed,
         )

@@ -1,7 +1,8 @@
 """The drill's orders, and a provider that injects faults. No restore changes the provider's files."""
 
+import logging
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from journal import NotPerformed, current_attempt
@@ -12,22 +13,57 @@ LOOKUP_KINDS = ("key", "name", "customer")
 """The field by which a lookup searches. A search by customer is too broad, because it also finds other orders."""
 IDEMPOTENT_KINDS = ("idempotent", "random")
 """A `random` effect gets an argument from a step, so its key changes if a restore loses that step."""
-KINDS = (*LOOKUP_KINDS, *IDEMPOTENT_KINDS, "blind")
-JOB_ROUTES = ("job", "command", "chain")
+BLIND_KINDS = ("blind", "once")
+"""These have no lookup. A `once` effect takes its key from `once_per`."""
+KINDS = (*LOOKUP_KINDS, *IDEMPOTENT_KINDS, *BLIND_KINDS)
+JOB_KINDS = ("random", "once")
+
+STAMPED_ROUTES = ("chain-time", "chain-step")
+"""The command between the two reactions takes a time or a step's value, so its event gets a new ID after a restore."""
+CHAIN_ROUTES = ("chain", *STAMPED_ROUTES)
+REFUND_ROUTES = ("saga", "stock")
+"""A `saga` refunds an order if its shipment is declined. A `stock` job asks a step whether to ship or refund it."""
+JOB_ROUTES = ("job", "command", *CHAIN_ROUTES, *REFUND_ROUTES)
 ROUTES = ("direct", "recover", "consume", *JOB_ROUTES)
-KILLS = ("kill-before", "kill-after", "kill-lookup")
+
+KILLS = ("kill-before", "kill-after", "kill-lookup", "kill-unlogged", "kill-handler")
+"""Before and after a delivery, in a lookup, between an outcome's commit and its log line, and between a job's calls."""
+
+
+class SoldOutError(Exception):
+    pass
 
 
 @dataclass(frozen=True)
 class Order:
-    name: str
+    """An order, and one of its effects. `action` is `send` for the first effect, or `follow`, `ship` or `refund`."""
+
+    id: str
     kind: str
     route: str
     customer: int
+    action: str = "send"
 
-    def follow_up(self) -> "Order":
-        """Return the order that the first reaction of a chain places."""
-        return Order(f"{self.name}b", self.kind, "command", self.customer)
+    @property
+    def name(self) -> str:
+        return f"{self.id}-{self.action}"
+
+    def then(self, action: str) -> "Order":
+        return replace(self, action=action)
+
+    def effects(self) -> list["Order"]:
+        """Return the effects that the order can have."""
+        if self.route in CHAIN_ROUTES:
+            return [self, self.then("follow")]
+        if self.route in REFUND_ROUTES:
+            return [self, self.then("ship"), self.then("refund")]
+        return [self]
+
+
+def opposite(name: str) -> str | None:
+    """Return the name of the effect that must not happen together with this one."""
+    order_id, _, action = name.rpartition("-")
+    return {"ship": f"{order_id}-refund", "refund": f"{order_id}-ship"}.get(action)
 
 
 class Provider:
@@ -37,29 +73,46 @@ class Provider:
     def send(self, order: Order) -> str:
         if self._take(order, "refuse"):
             raise NotPerformed("try again")
-        self._reach(order, "kill-before")
+        self.reach(order, "kill-before")
         if order.kind not in IDEMPOTENT_KINDS or not self._search(order, "key"):
+            can_decline = order.route == "saga" and order.action == "ship"
+            if can_decline and not self.has_stock(order):
+                self._reach_outcome(order)
+                raise SoldOutError
             append_line(self.directory / "deliveries", self._request(order))
-        self._reach(order, "kill-after")
+        self.reach(order, "kill-after")
+        self._reach_outcome(order)
         return order.name
 
     def look_up(self, order: Order) -> str:
-        self._reach(order, "kill-lookup")
+        self.reach(order, "kill-lookup")
         if found := self._search(order, order.kind):
-            cannot_wait = order.route in {"direct", "recover"}
-            if cannot_wait and order.name not in found and (self.directory / "unconfirmed").exists():
-                append_line(self.directory / "faults", [order.name, "mistaken-before-confirmation"])
             return found[-1]
         raise NotPerformed("not found")
 
+    def has_stock(self, order: Order) -> bool:
+        return (self.directory / f"{order.id}.stock").exists()
+
+    def toggle_stock(self, order: Order) -> None:
+        path = self.directory / f"{order.id}.stock"
+        if path.exists():
+            path.unlink()
+        else:
+            path.touch()
+
     def counts(self) -> Counter[str]:
+        """Return the number of deliveries of each effect, in the order of their first deliveries."""
         return Counter(each["name"] for each in read_lines(self.directory / "deliveries"))
 
     def plant(self, order: Order, fault: str) -> None:
         (self.directory / f"{order.name}.{fault}").touch()
 
+    def reach(self, order: Order, kill: str) -> None:
+        if self._take(order, kill):
+            crash()
+
     def faults(self) -> list[list[str]]:
-        """Return the order's name and the fault, for each fault that has occurred."""
+        """Return the effect's name and the fault, for each fault that has occurred."""
         return read_lines(self.directory / "faults")
 
     def _request(self, order: Order) -> dict[str, object]:
@@ -69,9 +122,10 @@ class Provider:
         wanted = self._request(order)[field]
         return [each["name"] for each in read_lines(self.directory / "deliveries") if each[field] == wanted]
 
-    def _reach(self, order: Order, kill: str) -> None:
-        if self._take(order, kill):
-            crash()
+    def _reach_outcome(self, order: Order) -> None:
+        # These routes commit the next intent with an outcome, so the kill would interrupt another order's call.
+        if order.route not in {"recover", "consume"} and self._take(order, "kill-unlogged"):
+            logging.getLogger("journal").addFilter(lambda _: crash())
 
     def _take(self, order: Order, fault: str) -> bool:
         try:

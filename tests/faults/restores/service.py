@@ -12,12 +12,22 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from journal import Accepted, App, Committed, Intent, NotPerformed, Retry, Transaction
 from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError
+from journal.values import EffectRecord
 from tests.faults.crash.support.processes import TIMEOUT_SECONDS
-from tests.faults.restores.provider import LOOKUP_KINDS, Order, Provider
+from tests.faults.restores.provider import (
+    CHAIN_ROUTES,
+    LOOKUP_KINDS,
+    REFUND_ROUTES,
+    Order,
+    Provider,
+    SoldOutError,
+    opposite,
+)
 from tests.support.lines import append_line
 
 RETRY = Retry(initial=0.001)
@@ -32,6 +42,7 @@ class Queued:
 @dataclass
 class Placed:
     order: Order
+    stamp: str = ""
 
 
 @dataclass
@@ -40,7 +51,61 @@ class Chained:
 
 
 def place(tx: Transaction, order: Order) -> None:
-    tx.append(order.name, Chained(order) if order.route == "chain" else Placed(order))
+    tx.append(order.name, Chained(order) if order.route in CHAIN_ROUTES else Placed(order))
+
+
+def follow_up(tx: Transaction, order: Order, stamp: str) -> None:
+    tx.append(order.name, Placed(order.then("follow"), stamp))
+
+
+def declare_effects(app: App, provider: Provider, action: str) -> Callable[[Order], None]:
+    """Declare an action's effect of each kind, and return a function that calls the right one for an order."""
+    options: dict[str, Any] = {"retry": RETRY, "permanent": SoldOutError}
+
+    @app.step(name=f"{action}_reference")
+    def new_reference() -> str:
+        return uuid.uuid4().hex
+
+    @app.effect(name=f"{action}_idempotent", idempotent=True, **options)
+    def idempotent(order: Order, _reference: str) -> str:
+        return provider.send(order)
+
+    @app.effect(name=f"{action}_blind", **options)
+    def blind(order: Order) -> str:
+        return provider.send(order)
+
+    @app.effect(name=f"{action}_once", once_per=lambda order: order.id, **options)
+    def once(order: Order) -> str:
+        return provider.send(order)
+
+    @app.effect(name=f"{action}_queryable", **options)
+    def queryable(order: Order) -> str:
+        return provider.send(order)
+
+    queryable.reconcile(provider.look_up)
+
+    def deliver(order: Order) -> None:
+        order = order.then(action)
+        provider.reach(order, "kill-handler")
+        if order.kind in LOOKUP_KINDS:
+            queryable(order)
+        elif order.kind == "blind":
+            blind(order)
+        elif order.kind == "once":
+            once(order)
+        else:
+            idempotent(order, new_reference() if order.kind == "random" else "")
+
+    return deliver
+
+
+def effect_name(record: EffectRecord) -> str:
+    """Return the provider's name for an effect. A job's key has the order's ID and the function's name."""
+    if isinstance(record.key, str):
+        return record.key
+    order_id = re.findall(r"order-\d+", str(record.key))[0]
+    action = re.findall(r"(send|follow|ship|refund)_(?:idempotent|blind|once|queryable)", str(record.key))[0]
+    return f"{order_id}-{action}"
 
 
 class Service:
@@ -48,53 +113,58 @@ class Service:
         self._location = location
         self.provider = provider = Provider(directory)
         self.app = app = App(location, operation=Queued | Placed | Chained, grace=0, concurrency=1)
+        send = declare_effects(app, provider, "send")
+        follow = declare_effects(app, provider, "follow")
+        ship = declare_effects(app, provider, "ship")
+        refund = declare_effects(app, provider, "refund")
 
         @app.step
-        def new_reference() -> str:
+        def new_stamp() -> str:
             return uuid.uuid4().hex
 
-        @app.effect(idempotent=True, retry=RETRY)
-        def pay(order: Order, _reference: str) -> str:
-            return provider.send(order)
-
-        @app.effect(retry=RETRY)
-        def notify(order: Order) -> str:
-            return provider.send(order)
-
-        @app.effect(retry=RETRY)
-        def mail(order: Order) -> str:
-            return provider.send(order)
-
-        mail.reconcile(provider.look_up)
-
-        def deliver(order: Order) -> None:
-            if order.kind in LOOKUP_KINDS:
-                mail(order)
-            elif order.kind == "blind":
-                notify(order)
-            else:
-                pay(order, new_reference() if order.kind == "random" else "")
+        @app.step
+        def has_stock(order: Order) -> bool:
+            return provider.has_stock(order)
 
         @app.handler
         def fulfil(order: Order) -> None:
-            deliver(order)
+            send(order)
+            if order.route == "saga":
+                try:
+                    ship(order)
+                except EffectFailedError:
+                    refund(order)
+            elif order.route == "stock":
+                if has_stock(order):
+                    ship(order)
+                else:
+                    refund(order)
 
         @app.handler(on=Chained, name="forward", start="beginning")
         def forward(event: Committed[Chained]) -> None:
-            deliver(event.operation.order)
-            app.journal.execute(place, event.operation.order.follow_up())
+            order = event.operation.order
+            send(order)
+            stamp = ""
+            if order.route == "chain-time":
+                stamp = str(event.at)
+            elif order.route == "chain-step":
+                stamp = new_stamp()
+            app.journal.execute(follow_up, order, stamp)
+            provider.reach(order.then("follow"), "kill-handler")
 
         @app.handler(on=Placed, name="finish", start="beginning")
         def finish(event: Committed[Placed]) -> None:
-            deliver(event.operation.order)
+            order = event.operation.order
+            deliver = follow if order.action == "follow" else send
+            deliver(order)
 
         self._fulfil = fulfil
 
     def request(self, order: Order) -> None:
         if order.route == "direct":
             self._call(order)
-        elif order.route == "job":
-            self._fulfil.submit(order, id=order.name)
+        elif order.route in {"job", *REFUND_ROUTES}:
+            self._fulfil.submit(order, id=order.id)
         elif order.route in {"recover", "consume"}:
             self.app.journal.append(order.route, Queued(order), op_id=order.name)
         else:
@@ -128,18 +198,44 @@ class Service:
 
     def decide(self) -> None:
         """Act as an operator who checks each uncertain effect with the provider."""
+        delivered = self.provider.counts()
         for record in list(self.app.journal.effects(phase="uncertain")):
-            name = re.findall(r"order-\d+b?", str(record.key))[0]
-            outcome = Accepted(name) if self.provider.counts()[name] else NotPerformed("not delivered")
-            resolve = partial(Admin(self.app.journal).resolve, record.key, outcome, actor="operator", reason="checked")
-            try:
-                resolve()
-            except EffectInFlightError as error:  # A restored database cannot know that the backup's processes ended.
-                assert error.silent_owner
-                command = ["journal", "store", "owners", "retire", self._location, error.silent_owner]
-                subprocess.run([sys.executable, "-m", *command], check=True)
-                resolve()
-            append_line(self.provider.directory / "decisions", name)
+            name = effect_name(record)
+            if name in delivered:
+                choice = "accepted"
+                self._resolve(record, Accepted(name))
+            elif opposite(name) in delivered:
+                choice = "cancelled"
+                job_id = name.rpartition("-")[0]
+                if not Admin(self.app.journal).cancel("fulfil", job_id, actor="operator", reason="checked"):
+                    continue  # An earlier round has cancelled it.
+            else:
+                choice = "not performed"
+                self._resolve(record, NotPerformed("not delivered"))
+            append_line(self.provider.directory / "decisions", [name, record.reason or "interrupted", choice])
+
+    def count_unfinished(self) -> int:
+        """Count the unfinished jobs and effects. Only a shipment or a refund may end without being accepted."""
+        jobs = [job for job in self.app.jobs() if job.status not in {"completed", "cancelled"}]
+        names = [effect_name(record) for record in self.app.journal.effects() if record.phase != "accepted"]
+        return len(jobs) + sum(opposite(name) is None for name in names)
+
+    def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
+        resolve = partial(
+            Admin(self.app.journal).resolve,
+            record.key,
+            outcome,
+            expected_position=record.position,
+            actor="operator",
+            reason="checked",
+        )
+        try:
+            resolve()
+        except EffectInFlightError as error:  # A restored database cannot know that the backup's processes ended.
+            assert error.silent_owner
+            command = ["journal", "store", "owners", "retire", self._location, error.silent_owner]
+            subprocess.run([sys.executable, "-m", *command], check=True)
+            resolve()
 
     def _intents(self, event: Committed[Queued]) -> list[Intent]:
         return [self._intent(event.operation.order)]
@@ -162,7 +258,7 @@ class Service:
 
 
 def serve(location: str, directory: Path, orders: list[Order], *, has_operator: bool, has_workers: bool) -> int:
-    """Take the orders, do all work that can be done, and return the number of effects that are not accepted."""
+    """Take the orders, do all work that can be done, and return the number of unfinished jobs and effects."""
     logging.basicConfig(level="INFO", filename=directory / "service.log")
     service = Service(location, directory)
     with contextlib.closing(service.app) as app:
@@ -173,9 +269,9 @@ def serve(location: str, directory: Path, orders: list[Order], *, has_operator: 
         for order in orders:
             service.request(order)
         while not service.recover() and not is_held:
-            continue  # The provider refuses an order only once.
+            continue  # The provider refuses only once for each planted fault.
         busy = {"pending", "running"} if is_held else {"pending", "running", "waiting"}
         service.wait_for_jobs(busy, partial(time.sleep, POLL_SECONDS) if has_workers else app.recover)
         if not is_held:
             service.consume()
-        return sum(record.phase != "accepted" for record in app.journal.effects())
+        return service.count_unfinished()

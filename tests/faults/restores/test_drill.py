@@ -1,4 +1,4 @@
-"""Restores and failovers repeat and lose only what the guarantees allow.
+"""Restores and failovers repeat, lose and contradict only what the guarantees allow.
 
 Set `JOURNAL_DRILL_SEED` for other drills, and pass `-rP` to see their counts.
 """
@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from tests.faults.crash.support.processes import Processes
-from tests.faults.restores.drill import Drill, Result
+from tests.faults.restores.drill import Drill
 from tests.faults.restores.failover import FailoverDrill
 from tests.faults.restores.provider import KILLS
+from tests.faults.restores.verdict import Result
+from tests.support.migration import run_with_release
 from tests.support.platforms import needs_fork
 from tests.support.postgres import Cluster
 
@@ -37,17 +39,20 @@ def new_drill(processes: Processes, tmp_path: Path, request: pytest.FixtureReque
 
 
 def check(result: Result, *, has_logs: bool) -> None:
-    print(result)
+    print(result.totals())
     assert result.violations(has_logs=has_logs) == []
     assert any(fault in KILLS for _, fault in result.faults)
-    assert [each for each in result.effects if each.kind == "idempotent" and each.name in result.decided] == []
+    idempotent = {each.name for each in result.effects if each.kind == "idempotent"}
+    assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"arguments-changed"}
 
 
 @pytest.mark.parametrize(
     "store,seed,reuses_backup",
     [("lmdb", 1, False), ("lmdb", 2, True), pytest.param("postgres", 3, True, marks=POSTGRES)],
 )
-def test_restores_with_logs_repeat_nothing(new_drill: NewDrill, store: str, seed: int, reuses_backup: bool) -> None:
+def test_restores_with_logs_repeat_lose_and_contradict_nothing(
+    new_drill: NewDrill, store: str, seed: int, reuses_backup: bool
+) -> None:
     check(new_drill(store, seed).run(has_logs=True, reuses_backup=reuses_backup), has_logs=True)
 
 
@@ -66,6 +71,18 @@ def test_drill_fails_without_the_window(new_drill: NewDrill) -> None:
     result = new_drill("lmdb", 1).run(has_logs=False, look_up_for=0)
 
     assert {order.kind for _, order in result.violations(has_logs=False)} >= {"key", "name"}
+
+
+@pytest.mark.slow(nightly=True)
+def test_drill_fails_on_version_0_6(release_source: Callable[[str], Path], capfd: pytest.CaptureFixture[str]) -> None:
+    release_source("0.6")  # Skips the test if the Git history is missing.
+
+    status = run_with_release("0.6", "tests.faults.restores.campaign", ["lmdb", "--count=1"])
+
+    violations = capfd.readouterr().out.partition("outside the known limits:")[2]
+    assert status == 1
+    assert "repeated" in violations
+    assert "contradicted" in violations
 
 
 def test_failovers_with_the_default_logs_of_two_workers_repeat_nothing(
