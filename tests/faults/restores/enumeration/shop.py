@@ -45,6 +45,7 @@ class Shop:
         self.has_resent = False
         self.has_shipped_early = False  # An attempt from the backup was retried before the confirmation.
         self.decisions = 0
+        self.has_restored_lost_request = False
         self._has_restored_attempt = False
         self._stack = stack
         self._paths = (directory / str(number) for number in itertools.count())
@@ -74,6 +75,7 @@ class Shop:
         self._backup = next(self._paths)
         self.j.backup(self._backup)
         self.backup_head = self.j.head()
+        self._backup_ends_with_lost_request = self.provider.requests[-1:] == [Answer.LOSE_REQUEST]
 
     def restore(self) -> None:
         self._clock.advance(1)
@@ -82,6 +84,7 @@ class Shop:
         self._stack.enter_context(self._app.override(location))
         self.is_confirmed = False
         self._has_restored_attempt = any(self.j.effects())
+        self.has_restored_lost_request |= self._backup_ends_with_lost_request
 
     def confirm(self) -> None:
         self.j.confirm_restored(logs=[self._log])
