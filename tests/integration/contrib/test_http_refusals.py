@@ -18,7 +18,7 @@ from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY, Crash, Service, by_order, status
 from tests.support.async_adapter import AsyncFacade
 from tests.support.http_server import TLS, Server, serve
-from tests.support.restores import Shop
+from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
 
 Charge = Callable[..., str]
@@ -287,3 +287,19 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
         j.resolve("charge", Accepted("paid"), expected_position=record.position, reason="checked")
         j.wait_for_cursor("orders", event.position, timeout=30)
         assert j.record("ship") is not None
+
+
+def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
+    server: Server, charge: Charge, tmp_path: Path
+) -> None:
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
+        shop.lose(lambda: shop.j.effect("mail", run=shop.send))
+        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.append("new", Placed(), op_id="1")
+        server.script = [502, 404, 400]
+        intent = Intent("charge", charge, idempotent=True, permanent=http.Rejected)
+
+        for reason in ("run-failed", "refused", "permanent"):
+            shop.j.recover(intents=lambda _: [intent], stream="new")
+            assert [record.reason for record in shop.j.effects()] == [reason]

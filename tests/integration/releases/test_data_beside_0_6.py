@@ -18,6 +18,7 @@ from journal.admin import Admin
 from journal.contrib import http
 from tests.integration.releases.beside import Version06
 from tests.support import rows
+from tests.support.apps import Crash
 from tests.support.migration import ROOT, OtherVersion, OtherVersionError
 from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
@@ -245,3 +246,28 @@ def test_0_6_keeps_the_logged_failures_and_jobs_of_a_restore(
             shop.app.recover()
             assert [record.reason for record in shop.j.effects()] == ["permanent", "arguments-changed"]
         assert shop.sent == ["ship"]
+
+
+def test_logged_success_survives_a_crashed_repeat_and_a_backup_by_0_6(
+    old: Version06, new_journal_location: Callable[[], str], tmp_path: Path
+) -> None:
+    def attempt(error: BaseException | None = None) -> None:
+        def ship() -> None:
+            if error:
+                raise error
+
+        intent = journal.Intent("ship", ship, idempotent=True, permanent=PermissionError)
+        shop.j.recover(intents=lambda _: [intent], stream="orders")
+
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [new_journal_location()])
+        shop.lose(attempt)
+        shop.j.confirm_restored(logs=shop.logs)
+        with pytest.raises(Crash):
+            attempt(Crash())
+
+        old.run(f"j.close(); location = {shop.location!r}; j = journal.open(location)")
+        with shop.app.override(old.check_journal()):
+            shop.j.confirm_restored()
+            attempt(PermissionError())
+            assert [record.reason for record in shop.j.effects()] == ["refused"]
