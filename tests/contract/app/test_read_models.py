@@ -462,6 +462,18 @@ def test_rebuild_deletes_nothing_if_a_compaction_overtakes_it(shop: Shop, races:
     assert (shop.rows(), shop.app.journal.cursor("sales")) == ([1, 2], last)
 
 
+def test_rebuild_omits_an_event_whose_erasure_overtakes_it(shop: Shop, races: Races) -> None:
+    sales = shop.deploy()
+    shop.sell(1)
+    shop.app.journal.append("ann", 2, op_id="sale")
+    admin = Admin(shop.app.journal)
+    races.before(read_models, "hold_events", lambda: admin.erase_stream("ann", actor="eve", reason="request"))
+
+    sales.rebuild()
+
+    assert shop.rows() == [1]
+
+
 def test_late_progress_does_not_move_the_cursor_back(shop: Shop, races: Races) -> None:
     sales = shop.deploy()
     first = shop.sell(1)
