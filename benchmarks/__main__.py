@@ -15,6 +15,7 @@ from typing import Any
 from benchmarks.measure import Options
 
 SUITES = {
+    "unit": "unit.suite",
     "events": "events.suite",
     "jobs": "jobs.suite",
     "lock": "lock",
@@ -68,7 +69,7 @@ def main() -> None:
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="a checkout to compare with: 0.5 or later for `events`, and 0.4 or later for `jobs`",
+        help="a checkout to compare with: at least 0.6 for `unit`, 0.5 for `events` and 0.4 for `jobs`",
     )
     parser.add_argument(
         "--input",

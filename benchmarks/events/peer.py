@@ -27,7 +27,7 @@ class EventSourcing(Store):
 
     def __init__(self, location: str, *, functions: bool) -> None:
         tuning = {"AGGREGATE_CACHE_MAXSIZE": "1000", "POSTGRES_ENABLE_DB_FUNCTIONS": str(functions)}
-        self._app = _Counters(_settings(location) | tuning)
+        self._app = _Counters(settings(location) | tuning)
         self._location = location
         self._checkpoint = 0
 
@@ -173,7 +173,8 @@ def _stream_id(stream: str) -> UUID:
     return uuid5(NAMESPACE_URL, stream)
 
 
-def _settings(location: str) -> dict[str, str]:
+def settings(location: str) -> dict[str, str]:
+    """Return the environment for a store in a directory, or in the schema at a URL."""
     url = urlsplit(location)
     if url.scheme != "postgresql":
         return {"PERSISTENCE_MODULE": "eventsourcing.sqlite", "SQLITE_DBNAME": str(Path(location, "events.db"))}
