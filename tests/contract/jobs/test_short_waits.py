@@ -5,10 +5,13 @@ import threading
 import time
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from journal import App
+from journal._core.jobs.limits.guesses import Guess
+from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.running import short_waits
 from tests.support.apps import DAY
 from tests.support.service import Site, status
@@ -183,6 +186,33 @@ def test_processes_take_turns_without_exceeding_the_limit(cluster: Site, monkeyp
         for job in jobs:
             job.result(TIMEOUT_SECONDS)
     assert set(cluster.done) == {1}
+
+
+def test_call_that_loses_every_slot_needs_no_decision_until_it_starves(
+    cluster: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(short_waits, "WAIT_SECONDS", DAY)
+    monkeypatch.setattr(short_waits, "STARVED_SECONDS", DAY)
+    mailer, other = Mailer(cluster), cluster.start()
+    hold = other.effect(name="hold", once_per=lambda: "held", limit=other.limit("provider", concurrency=1))(
+        lambda: mailer.provider()
+    )
+    holder = BackgroundCall(hold)
+    mailer.provider.wait_until_entered()
+    job = mailer.mail.submit("a", id="a")
+    with (
+        mock.patch.object(Guess, "_refresh", return_value=()) as reads,  # The slot always seems free.
+        mock.patch.object(Permit, "taker", autospec=True, side_effect=Permit.taker) as decisions,
+        mailer.app.worker(),
+    ):
+        wait_until(lambda: reads.call_count > 5)
+        early_decisions = decisions.call_count
+        monkeypatch.setattr(short_waits, "STARVED_SECONDS", 0)
+        wait_until(lambda: status(job) == LIMITED)
+        mailer.provider.open()
+        job.result(TIMEOUT_SECONDS)
+    holder.result()
+    assert (early_decisions, cluster.done) == (0, ["a"])
 
 
 @pytest.mark.parametrize("handler", ["campaign", "report"])

@@ -11,7 +11,7 @@ import msgspec
 
 from journal import errors
 from journal._codec.keys import decode_key
-from journal._core.jobs.limits.permits import Permit
+from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.jobs.running.branches import CallId, OpenCall, answer_position, call_id, first_position
@@ -26,7 +26,7 @@ from journal._support.redaction import error_text, traceback_text
 T = TypeVar("T")
 
 _GUESSES_MAX: Final = 3
-"""How many slots an effect tries, which other processes may take first, before a decision chooses one."""
+"""How many slots an effect that cannot wait in its process tries, before a decision chooses one."""
 
 
 class Update(msgspec.Struct, frozen=True, eq=False):
@@ -117,6 +117,10 @@ class Recorder:
                 permit.guess.note_taken(self.calls[call_id(update.call)].position, restored_at)
             if isinstance(result, Receipt) or not result.failed(guess.guards):
                 return result
+            has_lost_only_slot = set(result.failed(guess.guards)) <= {slot for slot, _ in guess.rows}
+            if permit.is_from_line and has_lost_only_slot:
+                # A decision would read every slot of a busy limit, and its retries would hold up their release.
+                raise Delayed(permit.counts()[0])
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at)))
 
     def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:

@@ -36,12 +36,14 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
     try:
         permit.since = permit.since or ctx.now()
         while execution.may_wait_in_process:
+            served_at = max(open_call.started_at, view.freed_at)
+            if ctx.monotonic() > served_at + STARVED_SECONDS:  # Even if a slot seems free: it may lose every race.
+                break
             if view.line[0] is open_call:
                 has_slot = yield from permit.guess.choose(permit.counts())
                 if has_slot or view.needs_decision:
                     return has_slot
-            served_at = max(open_call.started_at, view.freed_at)
-            if ctx.monotonic() > min(max(served_at, view.moved_at) + WAIT_SECONDS, served_at + STARVED_SECONDS):
+            if ctx.monotonic() > max(open_call.started_at, view.freed_at, view.moved_at) + WAIT_SECONDS:
                 break
             if execution.should_give_way:
                 raise execution.suspend(Ending(event="release"))
