@@ -156,11 +156,13 @@ class Backlog(Lane):
     """The new jobs of a handler that needs no intake. They are claimed straight from the log.
 
     The handler's cursor follows a page at a time, past the jobs that are known to have a record.
+    `last_cursors` has the cursor that this worker last saved for each handler. It outlasts the lane, and is only a hint.
     """
 
-    def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float]) -> None:
+    def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float], last_cursors: dict[str, int]) -> None:
         super().__init__(b"", LaneKind.NEW, has_more=False)
         self._handler = handler
+        self._last_cursors = last_cursors
         self._unrecorded: dict[int, None] = {}  # the positions of the events, in order
         self._cursor = 0
         self._through = 0
@@ -192,6 +194,7 @@ class Backlog(Lane):
         if self.jobs or reached <= self._cursor:
             return None
         self._cursor = reached
+        self._last_cursors[self._handler.name] = reached
         return reached
 
     def refill(self, share: Share, taken: Container[bytes]) -> Steps[None]:
@@ -229,8 +232,11 @@ class Backlog(Lane):
         limit = max(PAGE_RECORDS, PAGE_JOBS * share.workers)
         jobs: list[Row[JobRecord]] = []
         pages = 0
+        handler = self._handler
+        # Other workers would move the cursor too, and each wrong guess fetches a page in vain.
+        likely_cursor = self._last_cursors.get(handler.name, 0) if share.workers == 1 else 0
         while True:
-            page = reading.read_backlog(reader, self._handler.name, self._handler.stream, limit, after)
+            page = reading.read_backlog(reader, handler.name, handler.stream, limit, after, likely_cursor=likely_cursor)
             pages += 1
             jobs += [row for row in page.jobs if row.record.order is None and row.record.status not in FINISHED]
             has_own = any(share.includes(row.record) and keys.key_of(row.record) not in taken for row in jobs)
