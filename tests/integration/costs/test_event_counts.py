@@ -22,7 +22,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
-from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from tests.support.threads import BackgroundCall
 
@@ -44,23 +43,6 @@ COUNTER = Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int)
 
 def receipt(event: Committed) -> list[Intent]:
     return [Intent(event.effect_key("receipt"), lambda: "sent")]
-
-
-@pytest.fixture
-def counts(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    """Count the traffic of all threads, except for heartbeats."""
-    counted: Counter[str] = Counter()
-    client, commit = import_postgres("client").Client, import_postgres("session").COMMIT
-    execute = client.execute
-
-    def count(self: Any, sql: str, *arguments: Any) -> Any:
-        reply = execute(self, sql, *arguments)
-        if threading.current_thread().name != "journal-heartbeat":
-            counted.update(trips=1, commits=int(sql is commit), received_bytes=len(reply or b""))
-        return reply
-
-    monkeypatch.setattr(client, "execute", count)
-    return counted
 
 
 @contextlib.contextmanager

@@ -1,0 +1,79 @@
+"""What a live service on PostgreSQL pays for one command, its reaction with one effect, and its row in a read model."""
+
+import contextlib
+from collections import Counter
+from dataclasses import dataclass
+from typing import Any
+from unittest import mock
+
+import pytest
+
+import journal
+from tests.support.threads import wait_until
+
+SEATS = journal.Reducer(initial=int, apply=lambda taken, _: taken + 1, type=int)
+
+
+@dataclass
+class Booked:
+    number: int
+
+
+def book(tx: journal.Transaction, number: int) -> None:
+    if tx.load(f"show-{number}") < 100:
+        tx.append(f"show-{number}", Booked(number))
+
+
+@pytest.fixture(autouse=True)
+def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave out the reads that depend on the elapsed time. So the work also hangs if it waits for a poll."""
+    for name in ("POLL_SECONDS", "SWEEP_SECONDS", "_OVERDUE_SECONDS"):
+        monkeypatch.setattr(f"journal.app.worker.services.{name}", 3600)
+    monkeypatch.setattr("journal.app.worker.projector._IDLE_SECONDS", 3600)
+    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", lambda *_: None)
+
+
+def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url: str, counts: Counter[str]) -> None:
+    psycopg = pytest.importorskip("psycopg")
+    app = journal.App(postgres_url, operation=Booked, state=SEATS)
+    mailed: list[int] = []
+    stored: list[int] = []
+
+    @app.effect
+    def mail(number: int) -> None:
+        mailed.append(number)
+
+    @app.handler(on=Booked)
+    def confirm(event: journal.Committed[Booked]) -> None:
+        mail(event.operation.number)
+
+    @app.read_model(lambda: contextlib.nullcontext(connection), reset=["CREATE TABLE guests (number int)"])
+    def guests(db: Any, event: journal.Committed[Booked]) -> None:
+        db.execute("INSERT INTO guests VALUES (%s)", [event.operation.number])
+        stored.append(event.operation.number)
+
+    def is_idle() -> bool:
+        session = app._opener.get()
+        return not session.executing and bool(session.handle.watcher._watches)
+
+    def serve(number: int) -> None:
+        app.journal.execute(book, number, key=str(number))
+        wait_until(lambda: number in mailed and number in stored and is_idle())
+
+    # The tables are temporary, because other tests share the database.
+    connection = psycopg.connect(postgres_server, options="-c search_path=pg_temp")
+    with connection, contextlib.closing(app), app.worker():
+        wait_until(is_idle)
+        serve(0)
+        serve(1)
+        counts.clear()
+        bookings = range(2, 12)
+        with mock.patch.object(psycopg.Cursor, "execute", autospec=True, side_effect=psycopg.Cursor.execute) as execute:
+            for number in bookings:
+                serve(number)
+
+        # Threads can share a round trip or a commit, which only lowers the counts.
+        assert counts["commits"] <= 7 * len(bookings)
+        reads = counts["trips"] - counts["commits"]
+        assert round(reads / len(bookings)) <= 8
+        assert execute.call_count == 7 * len(bookings)  # in the read model's transaction
