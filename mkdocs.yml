@@ -113,6 +113,7 @@ nav:
       - reference/operations.md
       - reference/effects.md
       - reference/recovery.md
+      - reference/restores.md
       - reference/asyncio.md
       - reference/app.md
       - reference/admin.md
