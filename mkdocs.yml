@@ -9,11 +9,21 @@ theme:
   name: material
   # Do not load external fonts.
   font: false
+  # Follow the system's theme, as the SVG diagrams do.
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
   features:
     - content.code.copy
     - navigation.footer
     - navigation.tabs
     - toc.follow
+extra_css:
+  - boxes.css
+hooks:
+  - docs/boxes.py
 validation:
   links:
     absolute_links: warn
