@@ -23,7 +23,7 @@ _SEARCH_RECORDS: Final = 2048
 """The events that a read by type examines at once. Most are skipped, so smaller pages would mostly cost round trips."""
 
 
-class Selection:
+class LogSelection:
     """The checked arguments of one call of `read`."""
 
     def __init__(

@@ -40,7 +40,7 @@ Found = tuple[Place, Row[JobRecord] | None]
 """A place and its job. It has none if, for example, retention has deleted the job and left its ID."""
 
 
-class Selection(msgspec.Struct, frozen=True):
+class JobSelection(msgspec.Struct, frozen=True):
     """A valid `JobFilter`. `handlers` has the saved handlers that it includes, and `parent` is a `job_key`."""
 
     handler: str | None
@@ -66,14 +66,14 @@ class Selection(msgspec.Struct, frozen=True):
         return not self.group or self.group == group_of(job)
 
 
-def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
+def select(reader: Reader, filters: Mapping[str, Any]) -> JobSelection:
     """Act like `check_filters`, and then look up the handler and the parent. Raise an error if one is unknown."""
     given = check_filters(filters)
     handler, parent = given.get("handler"), given.get("parent")
     statuses = [status for status in STATUSES if status == given.get("status", status)]
     if "error" in given or "group" in given:
         statuses = [status for status in statuses if status in UNFINISHED]
-    return Selection(
+    return JobSelection(
         handler=handler,
         handlers={handler: reading.find_handler(reader, handler)} if handler else reading.read_handlers(reader),
         statuses=statuses,
@@ -123,7 +123,7 @@ def _check_parent(parent: Any) -> JobName:
     raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
 
 
-def job_page(reader: Store, selection: Selection, after: Any, limit: Any) -> JobPage:
+def job_page(reader: Store, selection: JobSelection, after: Any, limit: Any) -> JobPage:
     """Return one page of the selected jobs. See `Admin.jobs`."""
     check_int(limit, "limit", 1)
     jobs: list[JobInfo] = []
@@ -145,14 +145,14 @@ def _parse_place(after: Any) -> Place:
     raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
 
 
-def matching(reader: Reader, selection: Selection, *, oldest_first: bool = False) -> Iterator[Row[JobRecord]]:
+def matching(reader: Reader, selection: JobSelection, *, oldest_first: bool = False) -> Iterator[Row[JobRecord]]:
     """Yield all selected jobs in the order of `Admin.jobs`. `oldest_first` is for the filters of `App.jobs`."""
     found = _candidates(reader, selection, None, PAGE_RECORDS, oldest_first=oldest_first)
     return (row for _, row in found if row and selection.matches(row.record))
 
 
 def _candidates(
-    reader: Reader, selection: Selection, after: Place | None, page: int, *, oldest_first: bool = False
+    reader: Reader, selection: JobSelection, after: Place | None, page: int, *, oldest_first: bool = False
 ) -> Iterator[Found]:
     """Yield the jobs of the index that is likely to have the fewest, starting behind `after`."""
     mark = after[0] if after else b""
@@ -221,7 +221,7 @@ def _backlog(reader: Reader, handler: str, stream: str, mark: bytes, page: int) 
 
 
 def _with_prefix(
-    reader: Reader, selection: Selection, prefix: str, after: Place | None, page: int
+    reader: Reader, selection: JobSelection, prefix: str, after: Place | None, page: int
 ) -> Iterator[Found] | None:
     """Return the jobs whose IDs have a prefix, by stream and ID.
 
@@ -260,7 +260,7 @@ def _rarest_label(reader: Reader, labels: Labels) -> bytes:
 
 
 def _jobs_of(
-    reader: Reader, selection: Selection, rows: Iterable[Row], prefix_bytes: int, after: Place | None, page: int
+    reader: Reader, selection: JobSelection, rows: Iterable[Row], prefix_bytes: int, after: Place | None, page: int
 ) -> Iterator[Found]:
     """Yield the jobs that the rows of events, submissions or labels refer to. `rows` may start with `after`."""
     remaining = iter(rows)

@@ -17,7 +17,7 @@ from journal import App
 from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.queue.relay import Relay
 from journal.app.read_models.projection import Projection
-from journal.app.worker import projector, services
+from journal.app.worker import projection_thread, services
 from tests.support.races import Races
 from tests.support.threads import wait_for, wait_until
 
@@ -81,7 +81,7 @@ def test_read_model_pauses_only_after_losing_a_round(
             pauses.append(timeout)
             return super().wait(timeout)
 
-    monkeypatch.setattr(projector, "threading", SimpleNamespace(Event=RecordingEvent, Thread=threading.Thread))
+    monkeypatch.setattr(projection_thread, "threading", SimpleNamespace(Event=RecordingEvent, Thread=threading.Thread))
 
     @app.read_model(lambda: sqlite3.connect(tmp_path / "shop.db"), reset=["CREATE TABLE sales (id UNIQUE)"])
     def sales(db: sqlite3.Connection, event: Any) -> None:

@@ -29,7 +29,7 @@ def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Leave out the reads that depend on the elapsed time. So the work also hangs if it waits for a poll."""
     for name in ("POLL_SECONDS", "SWEEP_SECONDS", "_OVERDUE_SECONDS"):
         monkeypatch.setattr(f"journal.app.worker.services.{name}", 3600)
-    monkeypatch.setattr("journal.app.worker.projector._IDLE_SECONDS", 3600)
+    monkeypatch.setattr("journal.app.worker.projection_thread._IDLE_SECONDS", 3600)
     monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", lambda *_: None)
 
 

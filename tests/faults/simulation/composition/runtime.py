@@ -14,7 +14,7 @@ import pytest
 from greenlet import getcurrent
 
 from journal._runtime import driver, sync_driver, watcher
-from journal.app.worker import dispatcher, projector
+from journal.app.worker import dispatcher, projection_thread
 from tests.faults.simulation.processes import simulated_runtime
 from tests.faults.simulation.scheduler import SECOND, Loop, Scheduler, Thread
 
@@ -167,10 +167,11 @@ def jumping_runtime(sim: Any) -> Iterator[None]:
         vars(vars(dispatcher)["threading"]).update(Event=Flag, Lock=Lock, RLock=Lock, TIMEOUT_MAX=math.inf)
         patch.setattr(dispatcher, "Wakeup", Flag)
         patch.setattr(watcher, "Wakeup", Flag)
-        patch.setattr(projector, "threading", SimpleNamespace(Event=Latch, Thread=JoinableThread))
-        patch.setattr(projector, "_IDLE_SECONDS", math.inf)  # It would shorten the jumps, and hide a lost wakeup.
+        patch.setattr(projection_thread, "threading", SimpleNamespace(Event=Latch, Thread=JoinableThread))
+        # The idle timeout would shorten the jumps, and hide a lost wakeup.
+        patch.setattr(projection_thread, "_IDLE_SECONDS", math.inf)
         patch.setattr(driver.Driver, "acquire", acquire)
         patch.setattr(driver.Driver, "pause_seconds", pause_seconds)
-        for module in (driver, sync_driver, projector):
+        for module in (driver, sync_driver, projection_thread):
             patch.setattr(module, "time", clock)
         yield
