@@ -56,7 +56,8 @@ def test_old_and_new_workers_run_side_by_side_on_postgres(postgres_server: str) 
 
 
 def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
-    limits = " ".join((ROOT / "docs/guarantees.md").read_text().split())
+    text = (ROOT / "docs/guarantees.md").read_text() + (ROOT / "docs/reference/app.md").read_text()
+    limits = " ".join(text.split())
     for change in HURRIED:
         if change.worst is Outcome.WRONG:
             assert change.limit, change.name

@@ -82,6 +82,14 @@ def test_page_examples_print_documented_output(
     assert "Exception occurred during processing of request" not in done.stdout
 
 
+def test_guarantees_link_to_every_section_of_limits_in_the_reference() -> None:
+    guarantees = (ROOT / "docs/guarantees.md").read_text()
+    for page in (ROOT / "docs/reference").glob("*.md"):
+        for heading in re.findall(r"^#+ (Limits of .*)", page.read_text(), re.MULTILINE):
+            anchor = re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-")
+            assert f"(reference/{page.name}#{anchor})" in guarantees
+
+
 def test_code_blocks_have_known_languages() -> None:
     assert [str(block) for block in BLOCKS if block.language not in RUNNABLE | SHOWN] == []
     assert [str(block) for block in BLOCKS if block.no_run and block.language not in RUNNABLE] == []
