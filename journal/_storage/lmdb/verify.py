@@ -62,33 +62,45 @@ class _Verifier(Verifier):
 
     def check_rows(self) -> Iterator[Finding]:
         for table, name in sorted(lmdb_format.TABLES.items()):
-            for rows in row_pages(
-                self._read,
-                table,
-                lmdb_format.log_key(0) + b"\x00" if table == lmdb_format.LOG else _store.prefix_end(table),
-            ):
+            is_log = table == lmdb_format.LOG
+            # `check_page` has seen the log's rows from position 1.
+            end = lmdb_format.log_key(0) + b"\x00" if is_log else _store.prefix_end(table)
+            for rows in row_pages(self._read, table, end):
                 yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
                 if table in _store.INDEX_TABLES:
-                    self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
-                    # If the log has lost its end, `rebuild` would forget those records, so this is not a wrong index.
-                    places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
-                    yield from [Finding("log", place, _store.MISSING) for place in places if place > self.position]
+                    yield from self._check_index_rows(rows)
                 elif table in _store.DATA_TABLES:
                     invalid = [key for key, value in rows if value and not is_decodable(key, value)]
                     yield from [Finding(name, None, "a row cannot be decoded") for _ in invalid]
                 elif table == lmdb_format.RANGES:
-                    for key, value in rows:
-                        positions = range(
-                            lmdb_format.from_bytes(value[:8]),
-                            min(lmdb_format.from_bytes(key[-8:]), self.position + 1) + 1,
-                        )
-                        for position in positions if value else ():
-                            self.balance -= hash(key[:-8] + _store.pack_u64(position))
-            if table != lmdb_format.LOG:
-                end = min(other for other in lmdb_format.TABLES if other > table)
-                for key, value in self._read(Snapshot.rows, _store.prefix_end(table), end, 1):
-                    if value:
-                        yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
+                    self._subtract_ranges(rows)
+            if not is_log:  # The log is the last table.
+                yield from self._check_unused_prefixes(table)
+
+    def _check_index_rows(self, rows: list[Item]) -> list[Finding]:
+        """Subtract index rows from `balance`, and report the records beyond the log's end that they point to."""
+        self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
+        # If the log has lost its end, `rebuild` would forget those records, so this is not a wrong index.
+        places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
+        return [Finding("log", place, _store.MISSING) for place in places if place > self.position]
+
+    def _subtract_ranges(self, rows: list[Item]) -> None:
+        """Subtract each event that some rows of `RANGES` cover from `balance`."""
+        for key, value in rows:
+            if not value:  # It has been reported as corrupt.
+                continue
+            first = lmdb_format.from_bytes(value[:8])
+            # One position beyond the log is enough to upset the balance, however long a wrong range is.
+            last = min(lmdb_format.from_bytes(key[-8:]), self.position + 1)
+            for position in range(first, last + 1):
+                self.balance -= hash(key[:-8] + _store.pack_u64(position))
+
+    def _check_unused_prefixes(self, table: bytes) -> Iterator[Finding]:
+        """Report the first valid row, if any, between a table and the next one."""
+        next_table = min(other for other in lmdb_format.TABLES if other > table)
+        for key, value in self._read(Snapshot.rows, _store.prefix_end(table), next_table, 1):
+            if value:
+                yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
 
 
 def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
