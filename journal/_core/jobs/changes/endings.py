@@ -76,29 +76,44 @@ def release(job: JobRecord) -> Ending:
 
 def death(job: JobRecord, retry: Retry, error: str) -> Ending:
     """Return the ending of an execution whose process died. It counts as a failure only if the job was running alone."""
-    failures = job.failures + (job.deaths >= keys.DEATHS_BEFORE_ISOLATION)
-    if failures > job.failures and not retry.allows(failures):
-        return Ending(event="park", reason="retries-exhausted", error=error, failures=failures, deaths=job.deaths + 1)
-    return Ending(event="release", error=error, failures=failures, deaths=job.deaths + 1)
+    deaths = job.deaths + 1
+    failures = job.failures
+    was_running_alone = job.deaths >= keys.DEATHS_BEFORE_ISOLATION
+    if was_running_alone:
+        failures += 1
+        if not retry.allows(failures):
+            return Ending(event="park", reason="retries-exhausted", error=error, failures=failures, deaths=deaths)
+    return Ending(event="release", error=error, failures=failures, deaths=deaths)
 
 
 def end_quickly(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decision:
     """Act like `end_execution`, but return a plain write if possible. If that conflicts, use `end_execution`."""
     job = claim.record
-    is_final = ending.event in FINAL_EVENTS
-    has_reservations = job.awaited_limits and not ending.has_used_reservations
-    # A job that has had values is in `WATCHED`, so the plain write would conflict.
-    has_follow_up = is_final and (job.order or ending.used_values or not ending.is_settled)
-    has_follow_up = has_follow_up or _gives_way(job, ending)
-    if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
+    if _needs_reads(job, ending):
         return end_execution(app, claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
     if ending.new_wait:
         write = combine([_record_wait(ending), write])
     write.restored_at = ending.restored_at
-    if is_final:
+    if ending.event in FINAL_EVENTS:  # Only `end_execution` wakes the jobs that wait for this one.
         write.guards[WATCHED + key_of(job)] = 0
     return write
+
+
+def _needs_reads(job: JobRecord, ending: Ending) -> bool:
+    """Return whether an ending depends on other rows than the job's own, so that a plain write cannot record it."""
+    has_unused_reservations = job.awaited_limits and not ending.has_used_reservations
+    if job.counts or has_unused_reservations:  # Room in a limit becomes free.
+        return True
+    if ending.topics or ending.effect:  # The reason to wait or park may no longer apply.
+        return True
+    if ending.event not in FINAL_EVENTS:
+        return _gives_way(job, ending)
+    if job.order:  # The next job of its group may start.
+        return True
+    if ending.used_values:  # A job that has had values is in `WATCHED`, so the plain write would conflict.
+        return True
+    return not ending.is_settled
 
 
 def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
@@ -112,7 +127,10 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
 
     def decide(reader: Reader, cache: dict[Any, Any]) -> Write:
         row, watched = reader.get([JOBS + key, WATCHED + key])
-        if row is None or row.record.owner != job.owner or claim_position(row) != claim_position(claim):
+        if row is None:
+            return Write()
+        holds_claim = row.record.owner == job.owner and claim_position(row) == claim_position(claim)
+        if not holds_claim:
             return Write()
         counts = LimitStates.of(app, reader, cache)
         if not ending.has_used_reservations:
@@ -126,7 +144,7 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
             writes = finish(reader, row, ending.event, at, is_settled=ending.is_settled, **_fields(job, ending))
             if watched:
                 writes += topics.wake_watchers(reader, job, at, has_completed=ending.event == "complete")
-        elif row.record.cancellation != job.cancellation:
+        elif row.record.cancellation != job.cancellation:  # It was asked to clean up, which the next execution does.
             writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:
             writes = [_record_wait(ending), *_suspend(app, reader, row, ending, at, counts)]
@@ -151,14 +169,16 @@ def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
 def _suspend(
     app: AppContext, reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: LimitStates
 ) -> list[Write]:
+    """Return the writes for an ending that is not final. A job must not wait for a change that has already happened."""
     job = row.record
     key, fields = key_of(job), _fields(job, ending)
     if topics.has_changed(reader, key, ending.topics, ending.used_values):
-        if ending.gather:
+        if ending.gather:  # Without topics, a worker checks the other sources of `wait_all` before a replay.
             return [change(row, ending.event, at, **fields | {"topics": ()})]
         return [change(row, "release", at, deaths=0, awaited_limits=())]
     state = read_effect(reader, ending.effect) if ending.effect else None
-    if state and state.position > row.position and _was_resolved(state.record, ending.reason):
+    is_resolved = state and state.position > row.position and _was_resolved(state.record, ending.reason)
+    if is_resolved:
         return [change(row, "release", at, awaited_limits=(), **fresh_budgets(job))]
     lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
     for count in counts.load(lines):
@@ -201,14 +221,18 @@ def finish(
     job = row.record
     writes = []
     quiet_times = {}
-    if not is_settled and not job.is_new:
+    is_cancelled = event not in ("complete", "fail")
+    may_have_open_effects = not is_settled and not job.is_new
+    if may_have_open_effects:
         for call, state in _unsettled_effects(reader, job):
             quiet_times[Topic.SETTLEMENT + call.record.key] = _quiet_at(state.record, at)
             # A cancelled job's failed idempotent effect stays as it is, so that other callers can retry it.
-            if is_open(state) and (event in ("complete", "fail") or state.record.phase is not records.FAILED):
+            is_left_to_others = is_cancelled and state.record.phase is records.FAILED
+            if is_open(state) and not is_left_to_others:
                 writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
     pending = {topic: time for topic, time in quiet_times.items() if time > at}
-    if job.order and job.place != "behind":
+    is_head_of_group = job.order and job.place != "behind"
+    if is_head_of_group:
         if pending:
             fields.update(topics=tuple(pending), due_at=max(pending.values()))
         else:

@@ -10,7 +10,6 @@ from collections import Counter, deque
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 from typing import Any, Final
 from zlib import crc32
 
@@ -92,8 +91,10 @@ class Lane:
 
     def is_yielding(self, now: int) -> bool:
         """Return whether the next job should only get a slot that no other job needs. See `JobRecord.yields_for`."""
-        first = (row.record for row in islice(self.jobs, 1))
-        return self.kind is LaneKind.RESUMED and any(job.at <= now < job.ready_at for job in first)
+        if self.kind is not LaneKind.RESUMED or not self.jobs:
+            return False
+        job = self.jobs[0].record
+        return job.at <= now < job.ready_at
 
     def fill(self, rows: list[Row[JobRecord]], share: Share, basis: Basis, *, has_more: bool) -> None:
         """Choose the jobs to try from the first rows of the lane. Shares never override priorities."""
@@ -199,8 +200,12 @@ class Backlog(Lane):
 
     def refill(self, share: Share, taken: Container[bytes]) -> Steps[None]:
         """Read the next jobs. `taken` has the keys of those that this worker is about to claim."""
-        after = self._reached() if self._reached() > self._cursor else 0
-        basis = self.basis.copy() if after else set()
+        after = self._reached()
+        if after > self._cursor:  # This progress is not saved yet, so it is only as valid as the earlier reads.
+            basis = self.basis.copy()
+        else:
+            after = 0
+            basis = set()
         self.has_more = False  # If the read fails, the next survey tries again.
         page = yield Read(partial(self._read, after=after, share=share, taken=taken), basis=basis)
         self.basis, self._cursor, self._through = basis, page.cursor, page.through
@@ -211,10 +216,12 @@ class Backlog(Lane):
         if fresh and fresh[0].record.operation != self._oldest[0]:
             self._oldest = fresh[0].record.operation, self._monotonic()
         self._is_draining |= len(fresh) > share.slots
-        if own or not page.is_last:
-            self.jobs = deque(own or fresh[:PAGE_JOBS])
-        else:
+        if own:
+            self.jobs = deque(own)
+        elif page.is_last:
             self.jobs = deque(self._last_jobs_of_others(fresh, share))
+        else:  # Only the jobs of others are left in `_PAGES_AHEAD` pages, so their workers are busy or dead.
+            self.jobs = deque(fresh[:PAGE_JOBS])
         self.has_more = not page.is_last or len(self.jobs) < len(fresh)
         self.is_contended = share.workers > 1 and (page.is_last or not own)
 
