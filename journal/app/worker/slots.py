@@ -105,8 +105,10 @@ class Slots:
         """Start the new tasks. A job that has to run alone waits until the others have ended."""
         tasks, self._unstarted = self._unstarted, []
         isolated = self._isolated
-        if isolated and not isolated.started_at and all(task is isolated or task.is_overdue for task in self.tasks):
-            tasks.append(isolated)
+        if isolated and not isolated.started_at:
+            is_alone = all(task is isolated or task.is_overdue for task in self.tasks)  # An overdue task may never end.
+            if is_alone:
+                tasks.append(isolated)
         for task in tasks:
             task.started_at = task.session.ctx.monotonic()
         if coroutines := [task for task in tasks if task.is_async]:
