@@ -123,10 +123,11 @@ nav:
       - reference/operations.md
       - reference/effects.md
       - reference/recovery.md
-      - reference/restores.md
       - reference/asyncio.md
       - reference/app.md
       - reference/admin.md
+      - reference/changes.md
+      - reference/restores.md
       - reference/values.md
       - reference/errors.md
       - reference/logs.md
