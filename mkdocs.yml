@@ -11,6 +11,8 @@ theme:
   font: false
   # Follow the system's theme, as the SVG diagrams do.
   palette:
+    # Without this entry, a browser would keep the theme of its first visit.
+    - media: "(prefers-color-scheme)"
     - media: "(prefers-color-scheme: light)"
       scheme: default
     - media: "(prefers-color-scheme: dark)"
