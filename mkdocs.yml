@@ -143,5 +143,6 @@ nav:
       - internals/tour.md
       - internals/format.md
       - internals/states.md
+      - internals/replay.md
       - internals/crashes.md
       - internals/claims.md

@@ -35,7 +35,7 @@ class Branch:
         self._last = (execution, open_call)
         self._children = []
         if self._is_discarded:
-            open_call.is_hidden = True
+            open_call.mark_hidden()
 
     def discard(self) -> None:
         """Note that no code will get the branch's result. A thread still runs on."""

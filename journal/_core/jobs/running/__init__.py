@@ -1,6 +1,7 @@
-"""One execution of a handler, and the calls that it makes.
+"""One execution of a handler, and the calls that it makes. Start with docs/internals/replay.md.
 
     execution    the state that the calls of one execution share, and the ways in which it can end
+    uses         the things that an execution counts
     history      what earlier executions have recorded
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
     matching     gives each call of an effect or step its key, and finds the recorded call that it repeats

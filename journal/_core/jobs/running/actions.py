@@ -48,7 +48,7 @@ class RecordedAction:
         if event is not None:
             path.append(event.name)
             message_id, value_hash = event.id or "", digest(event.value or b"")
-        number = execution.count_use((kind, *path, message_id))
+        number = execution.count_use(("action", kind, tuple(path), message_id))
         key = encode_key((*path, message_id, number))
         self._call = execution.new_call(open_call, kind, key, "/".join(path), value_hash=value_hash)
 
@@ -110,7 +110,7 @@ class RecordedAction:
         yield from check_cancelled(execution, open_call, call, handler=self._target.handler)
         if execution.history.record_of(call) is None:
             yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
-        open_call.is_protected = True
+        open_call.protect()
         yield from execution.take_turn(open_call, call)
 
     def _check_value(self) -> Steps[None]:
