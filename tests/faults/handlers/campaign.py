@@ -16,6 +16,7 @@ import msgspec
 
 from journal import App
 from journal.values import JobInfo
+from tests.faults.handlers import invariants
 from tests.faults.handlers.programs import Program, generate
 from tests.faults.handlers.service import Batch, Life
 
@@ -51,6 +52,8 @@ def run_batch(directory: Path, seed: int, numbers: range, *, checks_path: bool =
         command = [sys.executable, "-m", "tests.faults.handlers.service", msgspec.json.encode((batch, life)).decode()]
         status = subprocess.run(command, cwd=ROOT, check=False).returncode
         assert status == 0 or (status, life.ending) == (-signal.SIGKILL, "kill")
+    violations = invariants.violations(directory)
+    assert not violations, "\n".join(violations)
 
     with contextlib.closing(App(batch.location)) as app:
         assert list(app.journal.verify()) == []

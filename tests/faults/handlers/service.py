@@ -20,7 +20,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from journal import App, EffectFailedError, EffectUncertainError, NotPerformed, Retry
-from tests.faults.handlers import branches
+from tests.faults.handlers import branches, invariants
 from tests.faults.handlers.programs import Program, generate
 
 HUNG_SECONDS: Final = 40
@@ -228,4 +228,6 @@ class Service:
 
 
 if __name__ == "__main__":
-    Service(*msgspec.json.decode(sys.argv[1], type=tuple[Batch, Life])).run()
+    batch, life = msgspec.json.decode(sys.argv[1], type=tuple[Batch, Life])
+    with invariants.checking(Path(batch.directory)):
+        Service(batch, life).run()

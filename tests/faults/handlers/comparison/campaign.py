@@ -20,6 +20,7 @@ from journal import App, EffectFailedError
 from journal.admin import Admin
 from journal.errors import JobFailedError, JobParkedError
 from journal.values import JobInfo
+from tests.faults.handlers import invariants
 from tests.faults.handlers.comparison.programs import ERRORS, Program, generate
 from tests.faults.handlers.comparison.provider import FUNCTIONS, Declined, Provider
 from tests.faults.handlers.comparison.service import Batch, Life
@@ -167,6 +168,8 @@ def run_batch(
         command = [sys.executable, "-m", Batch.__module__, msgspec.json.encode((batch, life)).decode()]
         status = subprocess.run(command, cwd=ROOT, check=False).returncode
         assert status == 0 or (status, life.ending) == (-signal.SIGKILL, "kill")
+    violations = invariants.violations(directory)
+    assert not violations, "\n".join(violations)
 
     with contextlib.closing(App(batch.location)) as app:
         assert list(app.journal.verify()) == []

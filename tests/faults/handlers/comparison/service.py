@@ -19,6 +19,7 @@ import msgspec
 
 from journal import App, NotPerformed, Retry, current_attempt
 from journal.testing import instrumentation
+from tests.faults.handlers import invariants
 from tests.faults.handlers.comparison.loops import run_worker
 from tests.faults.handlers.comparison.programs import ERRORS, generate
 from tests.faults.handlers.comparison.provider import EFFECTS, FUNCTIONS, Declined, Entry, Provider
@@ -180,4 +181,6 @@ class Service:
 
 
 if __name__ == "__main__":
-    Service(*msgspec.json.decode(sys.argv[1], type=tuple[Batch, Life])).run()
+    batch, life = msgspec.json.decode(sys.argv[1], type=tuple[Batch, Life])
+    with invariants.checking(Path(batch.directory)):
+        Service(batch, life).run()
