@@ -11,6 +11,7 @@ import os
 import pathlib
 import random
 import re
+import shlex
 import sqlite3
 import subprocess
 import sys
@@ -121,7 +122,7 @@ def write_payment_history(path: pathlib.Path) -> None:
 def terminal(command: str, directory: str, columns: int) -> str:
     """Run a command and return its terminal output as SVG."""
     environment = os.environ | {"FORCE_COLOR": "1", "TERM": "xterm-256color", "COLUMNS": str(columns)}
-    arguments = [sys.executable, "-m", "journal", *command.split()[1:]]
+    arguments = [sys.executable, "-m", "journal", *shlex.split(command)[1:]]
     result = subprocess.run(arguments, cwd=directory, env=environment, capture_output=True, text=True, check=True)  # noqa: S603 - fixed commands
     console = Console(record=True, width=columns, file=io.StringIO())
     console.print(Text.from_ansi(result.stdout))
@@ -158,7 +159,7 @@ def main() -> None:
             page.set_viewport_size({"width": 1280, "height": round(top) + 278})  # ends below the first row of charts
             page.screenshot(path=OUTPUT / "ui.png")
         write_payment_history(pathlib.Path(directory) / "shop.journal")
-        save_screenshot(browser, "show.png", terminal('journal show shop.journal ["charge",7]', directory, 150))
+        save_screenshot(browser, "show.png", terminal("journal show shop.journal '[\"charge\",7]'", directory, 150))
         save_screenshot(browser, "demo.png", terminal("journal demo --seed 7", directory, 82))
 
 
