@@ -11,6 +11,9 @@ jobs:
   checks:
     uses: ./.github/workflows/ci.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 10
@@ -35,9 +38,35 @@ jobs:
           path: dist/
           if-no-files-found: error
 
+  # This job has no checkout, so it can import only what the wheel contains.
+  wheel:
+    needs: build
+    strategy:
+      matrix:
+        python: ["3.11", "3.14"]
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: dist/
+      - name: Import the wheel without extras
+        run: |
+          python -m pip install dist/*.whl
+          python -c 'import journal, journal.testing, recovery'
+      - name: Run the demo from the wheel
+        run: |
+          wheel=$(ls dist/*.whl)
+          python -m pip install "${wheel}[cli]"
+          journal demo --kills 5 --seed 1
+
   # This job has the right to publish, so it runs none of the project's code.
   publish:
-    needs: [checks, build]
+    needs: [checks, nightly, build, wheel]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     environment: pypi
