@@ -6,8 +6,13 @@ Both import the bank example of 0.6. The breakpoints patch private names, so eac
 import contextlib
 import importlib
 import threading
+import uuid
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+
+BACKLOG_MAX = 5
+"""Clients pause at this many pending jobs, so that a slow machine does not fall further and further behind."""
 
 bank: Any = importlib.import_module("bank")  # First, or `service` would import the example of its own version.
 service: Any = importlib.import_module("tests.faults.bank.service")
@@ -43,6 +48,37 @@ def open_account(name: str, cents: int) -> None:
 def transfer(request: dict[str, Any]) -> int:
     _, credited = app.journal.execute(bank.move_money, bank.Transfer(**request), key=request["id"])
     return int(credited.position)
+
+
+class Client:
+    """A thread that makes transfers until it is stopped, and waits for each to appear in the read model."""
+
+    def __init__(self) -> None:
+        self._acknowledged: list[tuple[int, dict[str, Any]]] = []
+        self._stopping = threading.Event()
+        self._running = ThreadPoolExecutor().submit(self._run)
+
+    def _run(self) -> None:
+        source, target = "ann", "bob"
+        while not self._stopping.wait(0.05):
+            if len(list(app.jobs(status="pending"))) >= BACKLOG_MAX:
+                continue
+            request = {"id": uuid.uuid4().hex, "source": source, "target": target, "cents": 1}
+            position = transfer(request)
+            bank.statements.wait(position, timeout=60)
+            self._acknowledged.append((position, request))
+            source, target = target, source
+
+    def count_transfers(self) -> int:
+        if self._running.done():
+            self._running.result()  # Raise the error of a failed request.
+        return len(self._acknowledged)
+
+    def stop(self) -> list[tuple[int, dict[str, Any]]]:
+        """Finish the current request, and return the position and request of every transfer."""
+        self._stopping.set()
+        self._running.result()
+        return self._acknowledged
 
 
 def unfinished_jobs() -> list[str]:

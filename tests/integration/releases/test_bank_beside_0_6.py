@@ -1,4 +1,4 @@
-"""A process of 0.6 and one of this version serve one bank, and take over each other's work after kills.
+"""A process of 0.6 and one of this version serve one bank, and take over each other's work after kills and upgrades.
 
 A killed process is replaced only after the other one has finished its work, so it is certain which version did that.
 """
@@ -97,6 +97,63 @@ def test_versions_take_over_from_each_other_and_0_6_finishes_alone(
         checks.check_statements(app.journal, statements, is_complete=True)
         checks.check_jobs(app)
         checks.check_mails(app, bank.subjects(), uncertain_max=2)
+
+
+@pytest.mark.needs("git history")
+def test_rolling_upgrade_rollback_and_second_upgrade_under_load_send_each_mail_once(
+    release_source: Callable[[str], Path], new_journal_location: Callable[[], str], tmp_path: Path
+) -> None:
+    old_source = release_source("0.6")
+    location = new_journal_location()
+    statements = tmp_path / "statements.sqlite"
+    with Bank(old_source / "docs/examples/bank", location, statements) as bank:
+        first = bank.start_process(old_source)
+        second = bank.start_process(old_source)
+        first.run(f"open_account('ann', {DEPOSIT_CENTS})")
+        second.run(f"open_account('bob', {DEPOSIT_CENTS})")
+        start_client(first)
+        start_client(second)
+
+        for source in (ROOT, old_source, ROOT):
+            first = replace_process(bank, first, source, survivor=second)
+            second = replace_process(bank, second, source, survivor=first)
+
+        stop_client(bank, first)
+        stop_client(bank, second)
+        wait_until_idle(first)
+        with closing(App(location)) as app:
+            checks.check_money(app.journal, 2 * DEPOSIT_CENTS)
+            checks.check_transfers(app.journal, bank.acknowledged)
+            checks.check_jobs(app)
+            checks.check_mails(app, bank.subjects(), uncertain_max=0)
+            checks.check_statements(app.journal, statements, is_complete=True)
+            first.run("bank.statements.rebuild()")
+            checks.check_statements(app.journal, statements, is_complete=True)
+
+
+def replace_process(bank: Bank, process: OtherVersion, source: Path, *, survivor: OtherVersion) -> OtherVersion:
+    """Shut a process down and start its successor from `source`, while the survivor's client keeps making transfers."""
+    process.run("worker.close()")  # Before its client, so that the survivor has to finish that client's work.
+    survivor.run("reached.clear()")
+    eventually(lambda: survivor.evaluate("reached['after-receipt'] and reached['mid-transfer']"))
+    stop_client(bank, process)
+    process.run("app.close()")
+    kill(process)
+
+    successor = bank.start_process(source)
+    position, request = bank.acknowledged[-1]
+    assert successor.evaluate(f"transfer({request})") == position, "a retry was stored again"
+    start_client(successor)
+    return successor
+
+
+def start_client(process: OtherVersion) -> None:
+    process.run("client = Client()")
+    eventually(lambda: process.evaluate("client.count_transfers()") >= RACING_TRANSFERS)
+
+
+def stop_client(bank: Bank, process: OtherVersion) -> None:
+    bank.acknowledged += process.evaluate("client.stop()")
 
 
 def kill_in_relay(bank: Bank, *, victim: OtherVersion, survivor: OtherVersion) -> None:
