@@ -195,6 +195,29 @@ def test_lower_version_leaves_the_tables_to_a_live_worker(empty_postgres_journal
     assert new.rows() == [1]
 
 
+def test_rebuild_after_a_rollback_deletes_nothing_if_an_event_is_unreadable(shop: Shop) -> None:
+    shop.compact_clicks("click-1")
+    shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(300)])
+    shop.app.journal.append("till", "a new type", op_id="new")
+    shop.deploy(version=2, past_compacted=["click-"]).rebuild()
+    rows = shop.rows()
+    shop.app.close()
+
+    shop.app = App(shop.location, operation=int)
+    sales = shop.app.read_model(shop.connect, reset=RESET, name="sales", past_compacted=["click-"])(insert)
+    with pytest.raises(ValueError, match=r"'new'.*deploy the newer release again"):
+        sales.rebuild()
+    assert shop.rows() == rows
+
+
+def test_rebuild_after_a_rollback_replaces_the_rows_of_the_higher_version(shop: Shop) -> None:
+    shop.sell(1, 2)
+    shop.compact_clicks("click-1")
+    shop.deploy(lambda db, event: None, version=2, past_compacted=["click-"]).rebuild()
+    shop.deploy(past_compacted=["click-"]).rebuild()
+    assert shop.rows() == [1, 2]
+
+
 def test_rebuild_after_a_compaction_deletes_nothing(shop: Shop) -> None:
     shop.sell(1, 2)
     shop.deploy().rebuild()
