@@ -131,6 +131,10 @@ def confirm(workspace: Workspace, injector: CrashInjector) -> None:
         j.confirm_restored()
 
 
+def confirm_without_crash(workspace: Workspace) -> None:
+    confirm(workspace, CrashInjector(NEVER))
+
+
 def recover_and_confirm(workspace: Workspace, injector: CrashInjector) -> None:
     for act in (run_recovery, confirm, run_recovery):
         act(workspace, injector)
@@ -145,7 +149,7 @@ def check_held_and_confirm(workspace: Workspace) -> None:
         recovery, state = recover(workspace, check_intent=False)
         assert (recovery.cursor, state.sent, state.records) == (0, {}, {})
         assert "restored" in str(recovery.stopped)
-        confirm(workspace, CrashInjector(NEVER))
+        confirm_without_crash(workspace)
 
 
 def first_key(j: journal.Journal) -> Key:
@@ -256,7 +260,9 @@ SCENARIOS = [
     ),
     Scenario("clear-pruned", (Setup("deduplicating"), recover, prune_all), clear),
     Scenario(
-        "restored-delivered", (Setup("queryable"), Setup("authoritative"), RestoreBackup(settles=True)), run_recovery
+        "restored-delivered",
+        (Setup("queryable"), Setup("authoritative"), RestoreBackup(settles=True), confirm_without_crash),
+        run_recovery,
     ),
     Scenario(
         "restored-undelivered",

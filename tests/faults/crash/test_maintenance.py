@@ -169,9 +169,11 @@ def test_copy_cannot_be_written_until_its_gap_fits_on_the_disk(processes: Proces
     assert processes.run(inspect_copy, str(path_in(workspace, BACKUP))) == (0, [], [], True)
 
 
-def settle_all(workspace: Workspace, path: str) -> tuple[int, str | None]:
+def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None]:
     service = Service(workspace, check_intent=False)
     with journal.open(path, operation=Delivery) as j:
+        assert j.recover(intents=service.intents, on_uncertain="accept") == 0  # No found result is accepted yet.
+        j.confirm_restored()
         settled = j.recover(intents=service.intents, on_uncertain="accept")
         return int(settled), settled.stopped.reason if settled.stopped else None
 
@@ -188,7 +190,7 @@ def test_restored_journal_does_not_repeat_effects_run_after_the_backup(
     sent = {key: one.deliveries for key, one in state.sent.items()}
     journal.restore(path_in(workspace, BACKUP), path_in(workspace, RESTORED))
 
-    settled = processes.run(settle_all, workspace, str(path_in(workspace, RESTORED)))
+    settled = processes.run(confirm_and_settle, workspace, str(path_in(workspace, RESTORED)))
 
     assert settled == (recovery.cursor, None)
     after = processes.run(inspect_journal, workspace)
