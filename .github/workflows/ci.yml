@@ -55,6 +55,8 @@ jobs:
         with:
           fetch-depth: 0  # The tests of the migration run the previous release.
       - uses: mamba-org/setup-micromamba@v2
+      - name: Allow user namespaces, which Chromium's sandbox needs
+        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: bash .ci/run ${{ matrix.part }}
         env:
           POSTGRES_VERSION: ${{ matrix.postgres }}
