@@ -133,6 +133,28 @@ def test_accepted_change_delivers_only_the_new_value(site: Site, app: App) -> No
     assert (status(job), site.done) == (COMPLETED, ["old", "new"])
 
 
+def test_retry_async_accepts_a_change_only_in_a_parked_job(site: Site, app: App) -> None:
+    other = inbox(site).submit(9, id="a")
+    payment = "old"
+
+    @app.handler
+    def work(_: int) -> None:
+        other.deliver("pay", payment, id=payment)
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.recover()
+    assert not asyncio.run(job.retry_async(accept_changes=True))
+
+    payment = "new"
+    site.run()
+    assert status(job) == DIVERGED
+
+    assert asyncio.run(job.retry_async(accept_changes=True))
+    site.run()
+    assert status(job) == COMPLETED
+
+
 def test_branches_may_deliver_in_another_order(site: Site, app: App) -> None:
     other = inbox(site).submit(9, id="a")
     payments = Stub(["old"], ["new", "old"])
