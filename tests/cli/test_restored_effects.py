@@ -43,9 +43,9 @@ def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
         yield
 
 
-def run_printed(copy: str, option: str) -> str:
+def run_printed(copy: str, option: str, job_id: str = "7") -> str:
     (line,) = (line for line in run("status", copy).stdout.splitlines() if option in line)
-    line = line.replace("RESULT", "null").replace("JOB_ID", "7")
+    line = line.replace("RESULT", "null").replace("JOB_ID", job_id)
     _, command, _, *options = shlex.split(line)  # A printed URL has no credentials.
     result = run(command, copy, *options)
     assert result.exit_code == 0, result.output
@@ -98,7 +98,7 @@ def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
 
 
 @pytest.mark.parametrize("on_uncertain", ["park", "continue"])
-def test_calls_with_changed_arguments_run_once_the_group_is_declared_new(
+def test_printed_command_releases_only_one_of_the_calls_with_changed_arguments(
     on_uncertain: Literal["park", "continue"], app: App, copy: str, tmp_path: Path
 ) -> None:
     paid = []
@@ -121,10 +121,11 @@ def test_calls_with_changed_arguments_run_once_the_group_is_declared_new(
         checkout.submit_all(ORDERS)
         app.recover()
         assert len(paid) == 3
-    run_printed(copy, "--not-performed")
+    job_id, _ = ORDERS[0]
+    run_printed(copy, "--not-performed", job_id)
     with app.override(copy):
         app.recover()
-    assert len(paid) == 6
+    assert len(paid) == 4
 
 
 def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:
@@ -187,3 +188,5 @@ def test_resolve_does_not_offer_to_send_a_declined_call(tmp_path: Path, options:
     assert result.exit_code == 0, result.output
     assert "resend" not in result.output.lower()
     assert ("cancelled job's cleanup" if has_cleanup else "has declined it") in result.output
+    if options:
+        assert ("runs again" in result.output) == has_cleanup
