@@ -13,7 +13,7 @@ from journal import App, Committed, Retry, Transaction
 from journal._core.jobs.services import read_models
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
-from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError
+from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, InvalidOperationError
 from tests.support.races import Races
 from tests.support.stubs import Clock
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -195,17 +195,18 @@ def test_lower_version_leaves_the_tables_to_a_live_worker(empty_postgres_journal
     assert new.rows() == [1]
 
 
-def test_rebuild_after_a_rollback_deletes_nothing_if_an_event_is_unreadable(shop: Shop) -> None:
+@pytest.mark.parametrize("version", [1, 2])
+def test_rebuild_after_a_rollback_deletes_nothing_if_an_event_is_unreadable(shop: Shop, version: int) -> None:
     shop.compact_clicks("click-1")
     shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(300)])
     shop.app.journal.append("till", "a new type", op_id="new")
-    shop.deploy(version=2, past_compacted=["click-"]).rebuild()
+    shop.deploy(version=version, past_compacted=["click-"]).rebuild()
     rows = shop.rows()
     shop.app.close()
 
     shop.app = App(shop.location, operation=int)
     sales = shop.app.read_model(shop.connect, reset=RESET, name="sales", past_compacted=["click-"])(insert)
-    with pytest.raises(ValueError, match=r"'new'.*deploy the newer release again"):
+    with pytest.raises(InvalidOperationError, match=r"(?s)'new'.*deploy the newer release again"):
         sales.rebuild()
     assert shop.rows() == rows
 

@@ -43,7 +43,8 @@ def fetch(query):
         return cursor.description and cursor.fetchall()
 """
 SETUP = """
-import contextlib, django, threading, unittest
+import asyncio, contextlib, django, threading, unittest
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 django.setup()
 from shop.jobs import *
 raises = unittest.TestCase().assertRaisesRegex
@@ -104,7 +105,7 @@ def test_connection_and_transaction_of_the_caller_stay_open(each_database: None)
 def write_and_call():
     opened = connection.connection
     Visit.objects.create()
-    for call in (app.recover, carts.wait, app.check, carts.rebuild):
+    for call in (app.recover, carts.wait, async_to_sync(carts.wait_async), app.check, carts.rebuild):
         call()
         assert connection.connection is opened, call
         assert (Visit.objects.count(), Cart.objects.count()) == (1, 1), call
@@ -139,6 +140,8 @@ with transaction.atomic():
     carts.wait()
     with raises(RuntimeError, "transaction cannot see new commits"):
         carts.wait(app.journal.append("cart", 1, op_id="1").position)
+    with raises(RuntimeError, "transaction cannot see new commits"):
+        async_to_sync(carts.wait_async)()
 assert Visit.objects.count() == 1
 """)
 
@@ -153,6 +156,35 @@ with transaction.atomic():
     worker.start()
     worker.join()
     carts.wait(timeout=0.01)
+""")
+
+
+def test_wait_async_neither_holds_nor_depends_on_the_thread_of_the_async_orm() -> None:
+    run("""
+app.recover()
+
+@sync_to_async
+def wait_while_blocking_the_thread():
+    asyncio.run(carts.wait_async())
+
+async def main():
+    await wait_while_blocking_the_thread()
+    async with ThreadSensitiveContext():
+        await wait_while_blocking_the_thread()
+
+    await Visit.objects.acreate()
+    get_connection = sync_to_async(lambda: connection.connection)
+    opened = await get_connection()
+    await app.journal_async.append("cart", 1, op_id="1")
+    may_end = threading.Event()
+    with raises(TimeoutError, "has not answered"):
+        await asyncio.gather(carts.wait_async(timeout=0), sync_to_async(may_end.wait)(60))
+    may_end.set()
+
+    await asyncio.gather(carts.wait_async(), sync_to_async(app.recover)())
+    assert await get_connection() is opened
+
+asyncio.run(main())
 """)
 
 
@@ -195,6 +227,22 @@ urlpatterns = [path("<int:number>", view)]
 with ThreadPoolExecutor(32) as threads:
     assert list(threads.map(post, range(32))) == [{"found": True}] * 32
 assert Visit.objects.count() == 32
+connection.close()
+async_pool_is_empty = asyncio.Barrier(4)
+
+async def async_view(number):
+    async with ThreadSensitiveContext():  # As in Django's ASGI handler.
+        await Visit.objects.acreate()
+        await async_pool_is_empty.wait()
+        event = await app.journal_async.append(str(number), 1, op_id="1")
+        await carts.wait_async(event.position)
+        assert await Cart.objects.filter(id=number).aexists()
+        await sync_to_async(django.db.close_old_connections)()
+
+async def serve():
+    await asyncio.gather(*map(async_view, range(32, 64)))
+
+asyncio.run(serve())
 """
     with subprocess.Popen([sys.executable, "-m", "django", "journal_worker"]) as worker:
         try:
