@@ -43,10 +43,12 @@ def fetch(query):
         return cursor.description and cursor.fetchall()
 """
 SETUP = """
-import asyncio, contextlib, django, threading, unittest
+import asyncio, contextlib, django, threading, unittest.mock
 from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 django.setup()
 from shop.jobs import *
+from journal._support import django_connections
+django_connections.ORM_THREAD_SECONDS = 60  # A busy machine must not look like a blocked thread.
 raises = unittest.TestCase().assertRaisesRegex
 with connection.schema_editor() as editor:
     for model in (Visit, Cart, Item):
@@ -167,19 +169,29 @@ app.recover()
 def wait_while_blocking_the_thread():
     asyncio.run(carts.wait_async())
 
+def impatient():
+    return unittest.mock.patch.object(django_connections, "ORM_THREAD_SECONDS", 0.1)
+
+async def block_thread(until):
+    with impatient():  # The other task has already begun to ask whether the thread answers.
+        await sync_to_async(until.wait)(60)
+
 async def main():
-    await wait_while_blocking_the_thread()
-    async with ThreadSensitiveContext():
+    with impatient():
         await wait_while_blocking_the_thread()
+        async with ThreadSensitiveContext():
+            await wait_while_blocking_the_thread()
 
     await Visit.objects.acreate()
     get_connection = sync_to_async(lambda: connection.connection)
     opened = await get_connection()
     await app.journal_async.append("cart", 1, op_id="1")
     may_end = threading.Event()
+    blocker = asyncio.create_task(block_thread(until=may_end))
     with raises(TimeoutError, "has not answered"):
-        await asyncio.gather(carts.wait_async(timeout=0), sync_to_async(may_end.wait)(60))
+        await carts.wait_async(timeout=0)
     may_end.set()
+    await blocker
 
     await asyncio.gather(carts.wait_async(), sync_to_async(app.recover)())
     assert await get_connection() is opened
