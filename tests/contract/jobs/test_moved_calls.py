@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal import EffectUncertainError, RetryAfter
+from journal import Cancelled, EffectUncertainError, RetryAfter
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 
 DAY = 86_400
@@ -225,3 +225,43 @@ def test_uncertain_call_can_be_repeated_after_a_wait_with_another_argument(site:
     job = remind.submit(id="a")
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["first try"])
+
+
+def test_cancelled_job_does_not_undo_an_inserted_call_that_never_ran(site: Site) -> None:
+    def deploy(items: list[str]) -> Any:
+        app = site.deploy()
+
+        @app.effect(match=["order"])
+        def pay(order: int, item: str) -> None:
+            site.done.append(f"pay {item}")
+
+        @app.effect
+        def refund(item: str) -> None:
+            site.done.append(f"refund {item}")
+
+        @app.handler(cleanup=[refund])
+        def checkout() -> None:
+            paid = []
+            try:
+                for item in items:
+                    pay(7, item)
+                    paid.append(item)
+                app.wait_for("approval")
+            except Cancelled:
+                for item in paid:
+                    refund(item)
+                raise
+
+        return checkout.submit(id="a")
+
+    deploy(["goods"])
+    site.recover()
+
+    job = deploy(["fee", "goods"])
+    job.cancel()
+    site.run()
+    assert (status(job), site.done) == (DIVERGED, ["pay goods"])
+
+    job = deploy(["goods"])
+    site.run()
+    assert (job.info().status, site.done) == ("cancelled", ["pay goods", "refund goods"])
