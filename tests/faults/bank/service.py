@@ -6,7 +6,7 @@ import os
 import signal
 import sqlite3
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from email.message import Message
 from functools import partial, partialmethod
 from pathlib import Path
@@ -58,10 +58,12 @@ async def post_rebuild() -> None:
     await bank.statements.rebuild_async()
 
 
-def reach(point: str) -> None:
+def reach(point: str, before_freezing: Callable[[], None] | None = None) -> None:
     """Freeze this process if the campaign has created the breakpoint's file. Only one process can delete that."""
     with contextlib.suppress(FileNotFoundError):
         Path(os.environ["BANK_BREAKPOINTS"], point).unlink()
+        if before_freezing:
+            before_freezing()
         signal.raise_signal(signal.SIGSTOP)
 
 
@@ -104,9 +106,7 @@ class Connection(sqlite3.Connection):
         cursor = super().execute(statement, parameters)
         if statement.startswith("INSERT INTO lines") and parameters[-1] < 0:
             self.has_applied = True
-            if BUG == "commits-debit" and Path(os.environ["BANK_BREAKPOINTS"], "mid-transfer").exists():
-                self.commit()
-            reach("mid-transfer")
+            reach("mid-transfer", self.commit if BUG == "commits-debit" else None)
         return cursor
 
     def close(self) -> None:
