@@ -200,6 +200,29 @@ asyncio.run(main())
 """)
 
 
+def test_async_forms_refuse_to_write_beside_the_transaction_of_the_caller(each_database: None) -> None:
+    run("""
+app.journal.append("cart", 1, op_id="1")
+with transaction.atomic():  # As in a TestCase.
+    carts.rebuild()
+    for call in (carts.rebuild_async, app.recover_async):
+        with raises(RuntimeError, "sync_to_async"):
+            async_to_sync(call)()
+    async_to_sync(sync_to_async(app.recover))()
+async_to_sync(carts.rebuild_async)()
+assert Cart.objects.count() == 1
+""")
+
+
+def test_read_model_in_another_database_ignores_the_transaction_of_the_caller() -> None:
+    run("""
+import sqlite3
+other = app.read_model(lambda: sqlite3.connect("other.db"), reset=["SELECT 1"], name="other")(lambda db, event: None)
+with transaction.atomic():
+    async_to_sync(other.rebuild_async)()
+""")
+
+
 def test_lost_connection_of_the_caller_is_replaced(on_postgres: object) -> None:
     run("""
 with contextlib.suppress(django.db.OperationalError):
