@@ -23,6 +23,7 @@ CHECKSUMS = {
     "v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0",
     "v0.5": "74e12f29df03c1443f76cba9b4e8a8d05dcef0a6eaa5ae04664aed63ce7293ae",
     "v0.6": "3f1a66936356f3ea27c3bb0264be742ed38a503d57881cd03ec9203b07cefd83",
+    "v0.7": "751061e95cc3b29ec60ce8679b7bbae57ea2f346926a7abee8e0d5ae65ba2f5f",
 }
 
 FIXTURES = [
@@ -249,3 +250,28 @@ def test_version_0_6_left_skipped_events_repeated_calls_and_logged_effects(store
     assert skips["skipped_after"] == {"listed": "skip"}
     assert turns["turns"] > 0
     assert reasons == {"result-lost", "arguments-changed", "found-after-restore"}
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_7_left_shapes_handovers_and_cancelled_calls(store: str) -> None:
+    shapes = Fixture("v0.7", "shapes", store).report()["result"]
+    handover = Fixture("v0.7", "handover", store).report()
+    before, after = handover["before"]["jobs"], handover["after"]["jobs"]
+    party = Fixture("v0.7", "cancelled", store).report()["after"]["jobs"]["party/1"]
+
+    assert (shapes["rename_is_refused"], shapes["rollback_is_refused"]) == (True, False)
+    assert shapes["sales"] == [[1, True], [2, True], [3, False]]
+    for name, result in {"bill/coupon": "charge 700", "bill/free": "charge 0", "approve/1": "later"}.items():
+        assert (before[name]["status"], after[name]["result"]) == ("pending", result)
+    assert (before["reopen/1"]["reason"], after["reopen/1"]["status"]) == ("code-changed", "completed")
+    assert party["result"] == [2, 1, 3]
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_7_left_held_calls_refusals_and_logged_outcomes(store: str) -> None:
+    report = Fixture("v0.7", "held", store).report()
+    reasons, jobs = report["result"], report["after"]["jobs"]
+
+    assert reasons["fulfil/early"] == reasons["fulfil/late"] == "arguments-changed"
+    assert reasons["pay/early"] == reasons["pay/late"] == reasons["pay/response-lost"] == "refused"
+    assert jobs["travel/early"]["result"] == jobs["travel/late"]["result"] == "declined"
