@@ -6,7 +6,7 @@ import os
 import signal
 import sqlite3
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from email.message import Message
 from functools import partial, partialmethod
 from pathlib import Path
@@ -58,12 +58,18 @@ async def post_rebuild() -> None:
     await bank.statements.rebuild_async()
 
 
-def reach(point: str, before_freezing: Callable[[], None] | None = None) -> None:
-    """Freeze this process if the campaign has created the breakpoint's file. Only one process can delete that."""
-    with contextlib.suppress(FileNotFoundError):
+def claim_breakpoint(point: str) -> bool:
+    """Return whether the campaign has created the breakpoint's file. Only one process can delete that."""
+    try:
         Path(os.environ["BANK_BREAKPOINTS"], point).unlink()
-        if before_freezing:
-            before_freezing()
+    except FileNotFoundError:
+        return False
+    return True
+
+
+def reach(point: str) -> None:
+    """Freeze this process at a breakpoint that is set. The upgrade tests replace this function in `bank_process.py`."""
+    if claim_breakpoint(point):
         signal.raise_signal(signal.SIGSTOP)
 
 
@@ -106,7 +112,11 @@ class Connection(sqlite3.Connection):
         cursor = super().execute(statement, parameters)
         if statement.startswith("INSERT INTO lines") and parameters[-1] < 0:
             self.has_applied = True
-            reach("mid-transfer", self.commit if BUG == "commits-debit" else None)
+            if BUG != "commits-debit":
+                reach("mid-transfer")
+            elif claim_breakpoint("mid-transfer"):
+                self.commit()
+                signal.raise_signal(signal.SIGSTOP)
         return cursor
 
     def close(self) -> None:
