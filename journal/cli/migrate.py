@@ -25,8 +25,8 @@ def migrate(
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.
 
-    It upgrades a journal of version 0.4 or 0.5, whose unfinished jobs then continue. First stop every process that uses
-    the journal. Those versions cannot open it afterwards. If the command fails or is interrupted, run it again.
+    It upgrades a journal of version 0.7, whose unfinished jobs then continue. First stop every process that uses the
+    journal. Version 0.7 cannot open it afterwards. If the command fails or is interrupted, run it again.
     """
     with common.handle_errors():
         if sql:
@@ -39,19 +39,7 @@ def migrate(
         result = f"was migrated from format {before} to"
     else:
         result = "was created with"
-    if before == 5:
-        _warn_of_reused_positions(path)
     common.print_report(f"{path} {result} format {FORMAT_VERSION}", as_json, before=before, after=FORMAT_VERSION)
-
-
-def _warn_of_reused_positions(path: str) -> None:
-    with common.open_journal(path) as j:
-        restored = j.restored()
-        if restored is not None and j.head() > restored.head:
-            common.warn(
-                "version 0.4 has reused positions after a restore; if a cursor that you keep outside the journal is from "
-                f"before that restore and is greater than {restored.head}, set it back to {restored.head}"
-            )
 
 
 def _print_script(path: str, *, as_json: bool) -> None:

@@ -16,13 +16,7 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {
-    "0.4": "0c14cebe5182290bcd17e3885f51d76e46e96c34",
-    "0.5": "3a1c79ace20f07eef6f5961ad5b26c8574a8a3d5",
-    "0.6": "d6c099a7b451ce5125885c2e4d0669d4ae415444",
-}
-FORMATS = {"0.4": 5, "0.5": 6}
-"""The format of each release whose journals need a migration."""
+COMMITS = {"0.7": "def240b98fbdae77b153f5f84a13a030ef7edd7f"}
 
 _MAIN = """
 import json, sys, journal
@@ -89,7 +83,7 @@ class OtherVersion:
 
 @pytest.fixture(scope="session")
 def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Return a function that returns a directory with the packages, examples and tests of a release, such as "0.5".
+    """Return a function that returns a directory with the packages, examples and tests of a release, such as "0.7".
 
     Mark the test with `needs("git history")`.
     """
@@ -112,25 +106,15 @@ def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], 
 
 @pytest.fixture
 def start_release(release_source: Callable[[str], Path]) -> Iterator[Callable[[str], OtherVersion]]:
-    """Return a function that starts a process of a release, such as "0.5". The process ends with the test."""
+    """Return a function that starts a process of a release, such as "0.7". The process ends with the test."""
     with contextlib.ExitStack() as stack:
         yield lambda release: stack.enter_context(contextlib.closing(OtherVersion(release_source(release))))
 
 
-@pytest.fixture(params=list(FORMATS))
-def old_release(request: pytest.FixtureRequest) -> str:
-    """Return each release that needs a migration. To test only one, parametrize the test with this name."""
-    return str(request.param)
-
-
 @pytest.fixture
-def old_format(old_release: str) -> int:
-    return FORMATS[old_release]
-
-
-@pytest.fixture
-def old_version(start_release: Callable[[str], OtherVersion], old_release: str) -> OtherVersion:
-    return start_release(old_release)
+def old_version(start_release: Callable[[str], OtherVersion]) -> OtherVersion:
+    """Return a process of the release whose journals need a migration."""
+    return start_release("0.7")
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])

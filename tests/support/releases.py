@@ -19,7 +19,7 @@ from tests.support import cli, postgres
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 STORES = ("lmdb", "postgres")
 SCHEMA = "release_fixture"
-MIGRATED_FROM = {"migrated": ("v0.6", "migrated"), "migrated_service": ("v0.6", "service")}
+MIGRATED_FROM = {"migrated": ("v0.7", "migrated"), "migrated_service": ("v0.7", "service")}
 """The new fixtures that do not start empty, each with the release and name of the fixture that it continues."""
 
 

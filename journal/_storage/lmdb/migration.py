@@ -1,4 +1,4 @@
-"""Migrates a data file from an older format, in one transaction."""
+"""Migrates a data file from format 7, in one transaction."""
 
 from __future__ import annotations
 
@@ -19,5 +19,5 @@ def upgrade(snapshot: Snapshot, location: str) -> None:
     if header.format_version == FORMAT_VERSION:
         return
     head, link = snapshot.tail()
-    Batch([Pending(conversion.convert(snapshot, header.format_version))], head, link).apply(snapshot)
+    Batch([Pending(conversion.convert(snapshot))], head, link).apply(snapshot)
     snapshot.put(HEADER_KEY, encode(replace(header, format_version=FORMAT_VERSION)))

@@ -61,7 +61,7 @@ def verify_directory(directory: str) -> Iterator[Finding]:
         FileNotFoundError: The directory has no data file.
         PermissionError: The lock file is not writable.
         JournalFullError: The lock file is missing, and the disk is full.
-        UnsupportedFormatError: The data file is not a regular file, or has to be migrated first.
+        UnsupportedFormatError: The data file is not a regular file, or has another format or a higher level.
         JournalBusyError: Another process kept the journal from being opened, usually during a vacuum.
         ChildProcessError: The subprocess could not be started.
     """

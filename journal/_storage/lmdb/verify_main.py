@@ -8,7 +8,6 @@ from collections.abc import Iterable
 
 import msgspec
 
-from journal._format.records import FORMAT_VERSION
 from journal._storage.lmdb import locking, pages, paths, verify
 from journal._storage.lmdb.environment import SharedEnvironment
 from journal._storage.lmdb.format import decode_header
@@ -32,8 +31,8 @@ def main(directory: str) -> None:
     except JournalBusyError as error:
         _print(msgspec.json.encode({"pid": error.pid, "reason": error.reason, "advice": error.advice}))
     except (JournalError, OSError) as error:
-        if isinstance(error, UnsupportedFormatError) and error.found in range(FORMAT_VERSION):
-            _print(msgspec.json.encode({"found": error.found, "supported": error.supported}))
+        if isinstance(error, UnsupportedFormatError) and isinstance(error.found, int):  # another format or level
+            _print(msgspec.json.encode({"found": error.found, "supported": error.supported, "level": error.level}))
         else:
             _report([Finding("file", None, str(error))])
     finally:

@@ -37,6 +37,7 @@ _PAUSE_SECONDS_MAX: Final = 0.5
 # SQLSTATE codes. The JR class is raised by the journal's routines.
 HISTORY_LOST: Final = "JR001"
 HANDLE_INVALID: Final = "JR002"
+LEVEL_TOO_HIGH: Final = "JR003"
 TAKEN_OVER: Final = "JR011"
 NOT_CONNECTED: Final = "08001"
 CONNECTION_LOST: Final = "08006"

@@ -1,4 +1,4 @@
-"""Migrates a schema from an older format.
+"""Migrates a schema from format 7.
 
 One transaction locks out all other sessions, replaces the routines, and applies the conversion with the new ones. If it
 fails or is killed, the schema is unchanged.
@@ -20,6 +20,7 @@ from journal._storage.postgres.session import Witness, decode_reply
 from journal._storage.postgres.snapshot import Snapshot
 from journal._storage.postgres.url import parse_url
 from journal._store import Receipt, Write
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import JournalBusyError
 
 # The new routines must belong to the owner of the tables, even if a superuser runs the migration. Locking the header
@@ -27,8 +28,8 @@ from journal.errors import JournalBusyError
 _LOCK: Final = """
 SET LOCAL idle_in_transaction_session_timeout = 0;
 SELECT set_config('role', pg_get_userbyid(relowner), true) FROM pg_class WHERE oid = ':schema.header'::regclass;
-LOCK :schema.header;
-LOCK :schema.writer_lock, :schema.heartbeats, :schema.log, :schema.map IN EXCLUSIVE MODE;
+LOCK :schema.header, :schema.heartbeats;
+LOCK :schema.writer_lock, :schema.log, :schema.map IN EXCLUSIVE MODE;
 """
 _APPLY: Final = "SELECT reply FROM :schema.apply_batch($1, $2)"
 
@@ -42,7 +43,7 @@ def migrate(url: str) -> int:
             schema.create_schema(client)
             return 0
         found = schema.format_of(header)
-        if found not in schema.UPGRADE_FILES:
+        if found != OLDEST_FORMAT_VERSION:
             schema.check_format(client, header)
             return found
         transfer.check_usable(client.address.location, schema.read_move(client))
@@ -73,14 +74,13 @@ def _stopped_owners(client: Client) -> set[int]:
 def _upgrade(connection: Connection, location: str, stopped_owners: set[int]) -> None:
     connection.execute(schema.PREAMBLE + LOCAL_SETTINGS + _LOCK, None)
     (header,) = _select(connection, "SELECT * FROM :schema.header")
-    found = schema.format_of(header)
-    if found not in schema.UPGRADE_FILES:  # Another migration was first.
+    if schema.format_of(header) != OLDEST_FORMAT_VERSION:  # Another migration was first.
         return
     alive = _select(connection, "SELECT owner FROM :schema.liveness WHERE status = 'alive'")
     if {row["owner"] for row in alive} - stopped_owners:
         raise JournalBusyError(location, None, "another process has opened it", "stop that process, then retry")
-    connection.execute(schema.upgrade_sql(found), None)
-    write = conversion.convert(Snapshot(connection, Witness(header["journal_id"], failover=None)), found)
+    connection.execute(schema.upgrade_sql(), None)
+    write = conversion.convert(Snapshot(connection, Witness(header["journal_id"], failover=None)))
     # This witness leaves the lineage unchecked, so the first writer still detects a restored database.
     _apply(connection, write, Witness(header["journal_id"], failover=None, restored_at=header["restored_at"]))
     connection.execute("SELECT :schema.barrier(); COMMIT", None)

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._format.records import LEVEL
 from journal._storage.postgres.binary import to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client
 from journal._storage.postgres.session import MANAGE
@@ -41,7 +42,7 @@ class Heartbeat:
         self._client = client
         pid = os.getpid()
         row = {"owner": self.owner, "pid": pid, "process_start": processes.process_start(pid) or 0, **_machine()}
-        self._row = to_jsonb(row)
+        self._row = to_jsonb(row | {"level": LEVEL})
         self._action = b"open"  # Only the first heartbeat is flushed. If a crash lost it, the owner would seem silent.
         self._offset = time.time_ns() - processes.uptime_ns()
         self._answered_at: int | None = None  # when the last answered heartbeat was sent; `None` after a failure

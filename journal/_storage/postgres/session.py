@@ -21,10 +21,10 @@ from journal._storage.postgres.client import HISTORY_LOST, Client, StatementErro
 from journal._storage.postgres.format import to_hex
 from journal._storage.postgres.reader import HEAD_QUERY
 
-READ: Final = "CALL :schema.read_v5($1, $2, NULL)"
-READ_UNCONFIRMED: Final = "SELECT :schema.read_unconfirmed_v5($1, $2)"
-COMMIT: Final = "CALL :schema.commit_v5($1, $2, NULL)"
-MANAGE: Final = "CALL :schema.manage_v5($1, $2, NULL)"
+READ: Final = "CALL :schema.read_v6($1, $2, NULL)"
+READ_UNCONFIRMED: Final = "SELECT :schema.read_unconfirmed_v6($1, $2)"
+COMMIT: Final = "CALL :schema.commit_v6($1, $2, NULL)"
+MANAGE: Final = "CALL :schema.manage_v6($1, $2, NULL)"
 
 _pack_witness_start: Final = struct.Struct(">i iiq iiq iiq").pack
 

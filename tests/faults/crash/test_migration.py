@@ -1,4 +1,4 @@
-"""Migrations that are killed, or that meet a process of version 0.4 or 0.5."""
+"""Migrations that are killed, or that meet a process of version 0.7."""
 
 import contextlib
 import itertools
@@ -78,7 +78,7 @@ def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
             old_version.run("with journal.open(location) as j: assert ([*j.log()], [*j.verify()]) == (log, [])")
 
     assert steps > 5
-    assert migrate(location) == 7
+    assert migrate(location) == 8
     with journal.open(location) as j:
         assert [entry.kind for entry in j.log()] == [*kinds, "durability/pause"]
         assert [event.operation for event in j.read("orders")] == ["book"]
@@ -91,7 +91,7 @@ def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
 
 
 def test_journal_is_migrated_only_once_its_worker_has_died(
-    old_version: OtherVersion, new_journal_location: Callable[[], str], old_format: int
+    old_version: OtherVersion, new_journal_location: Callable[[], str]
 ) -> None:
     location = write_old_journal(old_version, new_journal_location())
     old_version.run("app = journal.App(location); ship = app.handler(name='ship')(lambda order: order)")
@@ -103,7 +103,7 @@ def test_journal_is_migrated_only_once_its_worker_has_died(
     old_version.process.kill()
     old_version.process.wait()
 
-    assert migrate(location) == old_format
+    assert migrate(location) == 7
 
 
 def test_app_that_was_declared_before_the_migration_cannot_submit(

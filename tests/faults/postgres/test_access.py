@@ -99,10 +99,10 @@ def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) 
             short = msgspec.msgpack.encode(fields)
             for header in (short[:1], b"\xdc" + len(fields).to_bytes(2), b"\xdd" + len(fields).to_bytes(4)):
                 with pytest.raises(InsufficientPrivilege, match="sender"):
-                    sql(enqueuer, "SELECT enqueue_v5(%s, %s)", j.journal_id, header + short[1:])
+                    sql(enqueuer, "SELECT enqueue_v6(%s, %s)", j.journal_id, header + short[1:])
         for content in (None, b"\x91\xc6\x02\x00\x00\x00" + bytes(1 << 25)):
             with pytest.raises(Error, match="null or too large"):
-                sql(enqueuer, "SELECT enqueue_v5(%s, %s)", j.journal_id, content)
+                sql(enqueuer, "SELECT enqueue_v6(%s, %s)", j.journal_id, content)
 
         with connect(grant("sender")) as connection:
             job.deliver("approval", "real", connection=connection)
@@ -115,7 +115,7 @@ def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) 
 def test_entry_with_invalid_labels_is_refused(postgres_url: str, labels: list[tuple[str, str]]) -> None:
     entry = msgspec.msgpack.encode(["s", "1", "", 1, b"1", None, 0, "s", labels])
     with journal.open(postgres_url) as j:
-        sql(postgres_url, "SELECT enqueue_v5(%s, %s)", j.journal_id, entry)
+        sql(postgres_url, "SELECT enqueue_v6(%s, %s)", j.journal_id, entry)
         assert (j.drain(), list(j.verify())) == (0, [])
 
 

@@ -48,7 +48,7 @@ def conflict(j: Journal, name: str) -> int:
 
 # For each procedure, the calls that rely on its barrier, with the write that they observe.
 CASES: dict[str, dict[str, tuple[Call, Call]]] = {
-    "read_v5": {
+    "read_v6": {
         "read": (append, lambda j, name: list(j.read(name))),
         "cursor": (lambda j, name: j.save_cursor(name, 1), Journal.cursor),
         "head": (append, lambda j, _: j.head()),
@@ -63,7 +63,7 @@ CASES: dict[str, dict[str, tuple[Call, Call]]] = {
         "effects": (resolve, lambda j, _: list(j.effects())),
         "step": (lambda j, name: j.step(name, lambda: 1), lambda j, name: j.step(name, lambda: 2)),
     },
-    "commit_v5": {
+    "commit_v6": {
         "reuse": (resolve, lambda j, name: j.effect(name, run=unused())),
         "conflict": (append, conflict),
         "repeat": (append, append),
@@ -91,7 +91,7 @@ def no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
 def unflushed_url(cluster: Cluster) -> str:
     """Return a URL whose commits fail just before their barrier."""
     commit = "COMMIT AND CHAIN;"
-    edit_procedure(cluster, "commit_v5", commit, f"{commit} ASSERT current_setting('application_name') <> 'unflushed';")
+    edit_procedure(cluster, "commit_v6", commit, f"{commit} ASSERT current_setting('application_name') <> 'unflushed';")
     return f"{cluster.url}?application_name=unflushed"
 
 
@@ -140,7 +140,7 @@ def test_crash_repeats_no_effect_with_synchronous_commit_off(
     cluster: Cluster, open_journal: Open, provider: FileProvider, has_barrier: bool
 ) -> None:
     if not has_barrier:
-        remove_barrier(cluster, "commit_v5")
+        remove_barrier(cluster, "commit_v6")
     sql(cluster.url, "ALTER DATABASE postgres SET synchronous_commit = off")
     with open_journal() as j, crash_afterwards(cluster):
         provider.effect(j, "k")

@@ -1,4 +1,4 @@
-"""Upgrading the schema of version 0.4 or 0.5: its owners, roles and dependent objects, and concurrent migrations."""
+"""Upgrading the schema of version 0.7: its owners, roles and dependent objects, and concurrent migrations."""
 
 from collections.abc import Callable
 from typing import Any
@@ -41,7 +41,7 @@ def open_old_handle(url: str) -> None:
     manage(url, "open", owner)
 
 
-def test_owner_that_is_alive_prevents_the_migration(old: str, old_format: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = import_postgres("migration")
     stopped_owners = module._stopped_owners
 
@@ -57,7 +57,7 @@ def test_owner_that_is_alive_prevents_the_migration(old: str, old_format: int, m
         migrate(old)
 
     manage(old, "close", "7")
-    assert migrate(old) == old_format
+    assert migrate(old) == 7
 
 
 def definitions(url: str, server: str) -> list[str]:
@@ -78,15 +78,15 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
 
     assert definitions(old, postgres_server) == definitions(new, postgres_server)
     versions = "SELECT schema_version, oldest_client, format_version FROM header"
-    assert sql(old, versions) == sql(new, versions) == [(5, 5, 7)]
-    assert sql(old, "SELECT to_regproc('commit_v3'), to_regproc('commit_v4')") == [(None, None)]
+    assert sql(old, versions) == sql(new, versions) == [(6, 6, 8)]
+    assert sql(old, "SELECT to_regproc('commit_v5')") == [(None,)]
 
 
-def test_script_for_a_new_schema_does_not_change_an_old_one(old: str, old_format: int) -> None:
+def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
     with pytest.raises(Exception, match="already exists"):
         sql(old, run("store", "migrate", old, "--sql").stdout)
 
-    assert migrate(old) == old_format
+    assert migrate(old) == 7
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=list(WRITES))
@@ -205,7 +205,7 @@ def test_roles_and_views_keep_working(
     with (
         journal.open(reader, readonly=True) as j,
         connect(enqueuer) as connection,
-        pytest.raises(Exception, match="permission denied for function send_v5"),
+        pytest.raises(Exception, match="permission denied for function send_v6"),
     ):
         j.enqueue(connection, "s", 3, op_id="3", actor="ann")
     with journal.open(writer) as j:

@@ -64,7 +64,7 @@ j = journal.open(sys.argv[1])
 execute = j._store.client.execute
 
 def execute_and_die(statement, *arguments):
-    if "commit_v5" not in statement:
+    if "commit_v6" not in statement:
         return execute(statement, *arguments)
     if sys.argv[2] == "after":
         execute(statement, *arguments)
@@ -94,7 +94,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
     postgres_url: str, monkeypatch: pytest.MonkeyPatch, loser: str
 ) -> None:
     def overtaken(statement: str, *arguments: Any) -> Any:
-        if "commit_v5" in statement and calls:
+        if "commit_v6" in statement and calls:
             calls.popitem()[1](fast)
         return execute(statement, *arguments)
 

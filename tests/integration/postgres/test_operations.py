@@ -84,7 +84,7 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
 ) -> None:
     with journal.open(postgres_url) as j:
         with connect(postgres_url) as connection:
-            connection.execute("SELECT enqueue_v5(%s, %s)", [j.journal_id, content])
+            connection.execute("SELECT enqueue_v6(%s, %s)", [j.journal_id, content])
             j.enqueue(connection, "s", 1, op_id="good")
         (finding,) = j.verify()
         assert (finding.table, finding.problem.startswith("entry 1 is malformed")) == ("outbox", True)

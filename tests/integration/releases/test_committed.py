@@ -1,12 +1,10 @@
-"""`Committed` has gained a field since version 0.5, whose keys and hashes of it must stay valid."""
+"""The keys and hashes that version 0.7 has derived from a `Committed` must stay valid."""
 
 import contextlib
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-import journal
 from journal._runtime.locations import migrate
 from tests.support.migration import ROOT, OtherVersion
 
@@ -55,7 +53,7 @@ app.recover()
 def test_program_that_passes_and_returns_events_continues_with_the_same_keys(
     start_release: Callable[[str], OtherVersion], new_journal_location: Callable[[], str]
 ) -> None:
-    location, old = new_journal_location(), start_release("0.5")
+    location, old = new_journal_location(), start_release("0.7")
     program = f"location = {location!r}\n{PROGRAM}"
     keys = "[effect.key for effect in app.journal.effects()]"
     old.run(program)
@@ -70,18 +68,3 @@ def test_program_that_passes_and_returns_events_continues_with_the_same_keys(
         new.run("job.deliver('approval', 'yes'); app.recover(); charge(event)")
         assert new.evaluate("job.result(0), calls") == ["yes", []]
         assert new.evaluate(keys) == old_keys
-
-
-def test_events_that_the_release_has_moved_have_no_metadata(
-    start_release: Callable[[str], OtherVersion], tmp_path: Path
-) -> None:
-    source, target, old = str(tmp_path / "source"), str(tmp_path / "target"), start_release("0.5")
-    old.run(f"with journal.open({source!r}) as j: j.append('orders', 'book', op_id='1')")
-    old.run(f"from journal._runtime.locations import move; move({source!r}, {target!r})")
-
-    migrate(target)
-
-    with journal.open(target) as j:
-        j.append("orders", "pen", op_id="2", metadata={"a": "b"})
-        assert [event.metadata for event in j.read()] == [{}, {"a": "b"}]
-        assert list(j.verify(deep=True)) == []

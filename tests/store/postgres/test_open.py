@@ -94,11 +94,11 @@ def test_schema_with_other_tables_is_rejected(postgres_url: str) -> None:
 
 def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) -> None:
     journal.open(postgres_url).close()
-    sql(postgres_url, "UPDATE header SET schema_version = 6")
+    sql(postgres_url, "UPDATE header SET schema_version = 7")
 
     with journal.open(postgres_url) as j:
-        sql(postgres_url, "UPDATE header SET schema_version = 7, oldest_client = 6")
-        assert_rejected(postgres_url, UnsupportedFormatError, "found schema version 7")
+        sql(postgres_url, "UPDATE header SET schema_version = 8, oldest_client = 7")
+        assert_rejected(postgres_url, UnsupportedFormatError, "found schema version 8")
         with pytest.raises(JournalClosedError, match="newer release"):
             j.append("s", 1, op_id="1")
 
@@ -178,7 +178,7 @@ def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
 def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], str]) -> None:
     schema, direct, scripted = import_postgres("schema"), new_postgres_url(), new_postgres_url()
 
-    assert [migrate(direct), migrate(direct)] == [0, 7]
+    assert [migrate(direct), migrate(direct)] == [0, 8]
     sql(scripted, schema.creation_sql(import_postgres("url").parse_url(scripted)))
 
     for url in (direct, scripted):

@@ -9,10 +9,10 @@ BEGIN
     END IF;
     EXECUTE format('GRANT USAGE ON SCHEMA :schema TO %I', role);
     IF access <> 'reader' THEN
-        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.enqueue_v5 TO %I', role);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.enqueue_v6 TO %I', role);
     END IF;
     IF access IN ('sender', 'writer') THEN
-        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.send_v5 TO %I', role);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.send_v6 TO %I', role);
     END IF;
     IF access IN ('enqueuer', 'sender') THEN
         RETURN;
@@ -26,7 +26,7 @@ END $$;
 
 -- All other routines run with the privileges of their caller.
 REVOKE ALL ON FUNCTION
-    :schema.enqueue_v5, :schema.send_v5, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
+    :schema.enqueue_v6, :schema.send_v6, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
     :schema.apply_action
 FROM PUBLIC;
 

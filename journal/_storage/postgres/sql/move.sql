@@ -1,11 +1,11 @@
 -- The steps of a move or restore. They run with the privileges of their caller, which must own the schema.
 
 CREATE TYPE :schema.move_step AS (
-    name text, copy_id text, mark bytea, journal_id text, created_at bigint, failover text, owners bigint[],
+    name text, transfer_id text, mark bytea, journal_id text, created_at bigint, failover text, owners bigint[],
     after bigint, through bigint, records :schema.log[], puts :schema.map[]
 );
 
-CREATE FUNCTION :schema.hash_log_v5(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
+CREATE FUNCTION :schema.hash_log_v6(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
 RETURN (
     SELECT sha256(string_agg(int8send(position) || digest || body, '' ORDER BY position))
     FROM :schema.log WHERE position > after AND position <= through);
@@ -19,7 +19,7 @@ DECLARE
 BEGIN
     LOCK :schema.writer_lock IN EXCLUSIVE MODE;
     SELECT * INTO STRICT h FROM :schema.header;
-    IF s.name NOT IN ('receive', 'seal') AND h.copy_id IS DISTINCT FROM s.copy_id THEN
+    IF s.name NOT IN ('receive', 'seal') AND h.transfer_id IS DISTINCT FROM s.transfer_id THEN
         RAISE 'another process has taken over the copy' USING ERRCODE = 'JR011';
     END IF;
 
@@ -34,16 +34,16 @@ BEGIN
             RAISE 'another process has opened it' USING ERRCODE = 'JR011';
         END IF;
     WHEN 'receive' THEN
-        IF h.copy_id IS NULL AND NOT EXISTS (SELECT FROM :schema.log) THEN
+        IF h.transfer_id IS NULL AND NOT EXISTS (SELECT FROM :schema.log) THEN
             LOCK :schema.header;  -- waits for transactions that have enqueued, whose entries clear_rows would delete
         END IF;
         -- Accept an incomplete copy of the same journal, or another journal that is empty.
-        IF (h.copy_id IS NULL OR h.journal_id <> s.journal_id)
+        IF (h.transfer_id IS NULL OR h.journal_id <> s.journal_id)
             AND (h.journal_id = s.journal_id OR EXISTS (SELECT FROM :schema.log) OR EXISTS (SELECT FROM :schema.map))
         THEN
             RAISE 'the schema contains a journal' USING ERRCODE = 'JR010';
         END IF;
-        UPDATE :schema.header SET (journal_id, created_at, copy_id) = (s.journal_id, s.created_at, s.copy_id);
+        UPDATE :schema.header SET (journal_id, created_at, transfer_id) = (s.journal_id, s.created_at, s.transfer_id);
     WHEN 'put_log' THEN
         DELETE FROM :schema.log WHERE position > s.after AND position <= s.through;
         INSERT INTO :schema.log SELECT * FROM unnest(s.records);
@@ -58,13 +58,13 @@ BEGIN
         PERFORM setval(':schema.outbox_ids', max(id)) FROM :schema.outbox;
         h := :schema.with_lineage(h, s.failover);
         UPDATE :schema.header
-        SET (copy_id, object_ids, system_id, timeline) = (NULL, h.object_ids, h.system_id, h.timeline);
+        SET (transfer_id, object_ids, system_id, timeline) = (NULL, h.object_ids, h.system_id, h.timeline);
     END CASE;
     INSERT INTO :schema.map SELECT 0, move_key, s.mark WHERE s.mark IS NOT NULL
     ON CONFLICT (key) DO UPDATE SET value = excluded.value;
 END $$;
 
-CREATE PROCEDURE :schema.move_v5(request jsonb) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE :schema.move_v6(request jsonb) LANGUAGE plpgsql AS $$
 BEGIN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
