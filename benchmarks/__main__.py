@@ -69,7 +69,7 @@ def main() -> None:
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="a checkout to compare with: at least 0.6 for `unit`, 0.5 for `events` and 0.4 for `jobs`",
+        help="a checkout of the previous release to compare with",
     )
     parser.add_argument(
         "--input",

@@ -1,6 +1,6 @@
 """A process that takes short samples of CPU time for `benchmarks.events.baseline`.
 
-It runs the library of any checkout since version 0.5, so it uses only the API of that version, and no other benchmark.
+It also runs the baseline's library, so it uses only the API that both versions have, and no other benchmark.
 Each workload yields the CPU seconds for one call, event or job, over a sample of about 20 ms.
 """
 

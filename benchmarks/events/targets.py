@@ -21,7 +21,7 @@ RATIOS = {
 }
 """The lowest ratio to the faster setting, in each of `SECTIONS`."""
 COUNTED_PARTS = (*RATIOS, "batch", "rebuild-copied", "consume")
-"""The rows that the chart has had since version 0.5."""
+"""The rows of the chart."""
 WINS = 17
 
 

@@ -1,4 +1,4 @@
-"""The unit as a command, a reaction and a read model. It uses only the API of version 0.6."""
+"""The unit as a command, a reaction and a read model. It also runs with the baseline's library."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext

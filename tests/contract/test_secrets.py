@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import pydantic
@@ -10,7 +9,7 @@ import pytest
 from pydantic import SecretBytes, SecretStr
 
 import journal
-from journal import App, Found, Reducer
+from journal import App, Reducer
 from journal.errors import EffectConflictError, InvalidOperationError
 
 PASSWORD = "correct horse"
@@ -19,11 +18,6 @@ PASSWORD = "correct horse"
 class Login(pydantic.BaseModel):
     user: str
     password: SecretStr
-
-
-class PlainLogin(pydantic.BaseModel):
-    user: str
-    password: str
 
 
 class User(pydantic.BaseModel):
@@ -114,18 +108,3 @@ def test_request_may_have_a_secret_because_only_its_hash_is_stored() -> None:
         assert j.run_effect("sign-in", lambda: 2, request=SecretStr(PASSWORD)) == 1
         with pytest.raises(EffectConflictError):
             j.run_effect("sign-in", lambda: 3, request=SecretStr("another"))
-
-
-def test_secret_that_version_0_2_stored_still_decodes(tmp_path: Path) -> None:
-    stored = {"user": "ann", "password": PASSWORD}  # what 0.2 wrote for a `Login`
-    with journal.open(tmp_path) as j:
-        j.append("s", stored, op_id="1")
-        j.step("login", lambda: stored)
-
-    with journal.open(tmp_path, operation=Login, readonly=True) as j:
-        assert next(j.read()).operation == Login.model_validate(stored)
-        assert j.step_result("login", returns=Login) == Found(Login.model_validate(stored))
-    for replacement in (PlainLogin, User):
-        with journal.open(tmp_path, operation=replacement) as j:
-            assert next(j.read()).operation == replacement.model_validate(stored)
-            assert j.append("s", replacement.model_validate(stored), op_id="1").repeated

@@ -1,4 +1,4 @@
-"""Handlers whose tasks are cancelled during their calls. Version 0.6 runs this code too, and swaps their results."""
+"""Handlers whose tasks are cancelled during their calls."""
 
 import asyncio
 import contextlib

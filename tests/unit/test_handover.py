@@ -20,7 +20,7 @@ def claim(*tries: str) -> JobRecord:
 
 
 def worker(number: int, **fields: Any) -> WorkerRow:
-    row = WorkerRow(number, "host", number, 0, 1, ("bill",), declared=("keeps tries", READS_COUPON))
+    row = WorkerRow(number, "host", number, 0, 1, ("bill",), declared=(READS_COUPON,))
     return replace(row, **fields)
 
 
@@ -28,7 +28,7 @@ def offers(peers: Peers) -> set[str]:
     """Return the problems for which the job is handed over."""
     handovers = {
         "fields": peers.for_fields({"coupon"}, [READS_CENTS]),
-        "replay": peers.for_replay(opened_after=5),
+        "replay": peers.for_replay(),
         "message": peers.for_message(7),
     }
     return {problem for problem, handover in handovers.items() if handover}
@@ -40,8 +40,6 @@ def offers(peers: Peers) -> set[str]:
         pytest.param(worker(2), {"fields", "replay", "message"}, id="suitable"),
         pytest.param(worker(2, handlers=("ship",)), set(), id="another handler"),
         pytest.param(worker(2, owner=1), set(), id="the same process"),
-        pytest.param(worker(2, declared=(), opened_after=4), set(), id="0.6, started earlier"),
-        pytest.param(worker(2, declared=(), opened_after=5), {"replay"}, id="0.6, started later"),
     ],
 )
 def test_job_goes_only_to_a_worker_that_may_do_better(other: WorkerRow, expected: set[str]) -> None:

@@ -11,12 +11,9 @@ import pytest
 
 import journal
 from journal import App, Intent, Reducer
-from journal._format.records import HandlerRow
-from journal._store import HANDLERS, encode
 from journal.admin import Admin
 from journal.errors import InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.testing import ManualClock
-from tests.support.rows import commit
 
 NewApp = Callable[..., App]
 
@@ -222,17 +219,3 @@ def test_retention_of_a_typed_app_deletes_jobs_but_no_events(new_app: NewApp, op
     assert list(app.jobs()) == []
     assert list(app.journal.read("welcome")) == []
     assert [each.operation for each in app.journal.read()] == [Paid(1)]
-
-
-def test_compacted_stream_stops_limiting_cursors_when_it_becomes_private(new_app: NewApp) -> None:
-    app = new_app()
-    app.handler(stream="welcome")(welcome).submit("Ann", id="ann")
-    app.recover()
-    assert app.journal.compact("welcome", app.journal.head()) == app.journal.floor() > 0
-    commit(app.journal, rows=[(HANDLERS + b"welcome", encode(HandlerRow("welcome", 0)))])  # as version 0.4 saved it
-
-    app = new_app()
-    app.handler(welcome)
-    app.recover()
-
-    assert (app.journal.floor(), list(app.journal.read()), list(app.journal.verify())) == (0, [], [])

@@ -275,23 +275,3 @@ def test_erasure_clears_the_hash_of_a_value(site: Site, app: App) -> None:
 
     assert not has_hash()
     assert list(app.journal.verify()) == []
-
-
-def test_retry_does_not_replace_a_value_of_version_0_5(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    attempts: list[int] = []
-
-    @app.handler
-    def work() -> None:
-        attempts.append(len(attempts))
-        app.publish("attempt", attempts[-1])
-        if len(attempts) == 1:
-            raise ConnectionError
-
-    job = work.submit(id="1")
-    with monkeypatch.context() as patch:
-        patch.setattr("journal._core.jobs.running.publishing.digest", lambda _: b"")  # That version stores no hash.
-        site.recover()
-    site.run()
-
-    assert attempts == [0, 1]
-    assert job.latest("attempt") == 0

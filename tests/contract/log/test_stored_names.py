@@ -65,7 +65,7 @@ def test_refund_with_the_tag_of_a_payment_needs_an_upcast(open_journal: Open, ot
         pass
 
     write(open_journal, Paid, Paid(9))
-    write(open_journal, Any, {"$type": "Refunded", "type": "paid", "cents": 500})  # as version 0.5 stored it
+    write(open_journal, Any, {"$type": "Refunded", "type": "paid", "cents": 500})  # when both classes had this tag
 
     with pytest.raises(InvalidOperationError, match="Refunded"):
         read(open_journal, Paid | Refunded | other)

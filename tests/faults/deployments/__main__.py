@@ -8,37 +8,25 @@ import secrets
 import sys
 import tempfile
 from collections import Counter
-from pathlib import Path
 
-import journal
 from tests.faults.deployments.campaign import WAYS, Deployment, Outcome, concerns
 from tests.faults.deployments.changes import HURRIED, SAFE, Change
-from tests.support.migration import ROOT, run_with_release
 from tests.support.postgres import Cluster, cluster_root, sql, with_schema
-
-LIBRARY = Path(journal.__file__).resolve().parents[1]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.deployments", description=__doc__)
     parser.add_argument("store", choices=["lmdb", "postgres"])
-    parser.add_argument("--library", choices=["0.6"], help="take the library from the Git history, and only count")
     parser.add_argument("--server", help="the URL of a PostgreSQL server to use instead of a new one")
     parser.add_argument("--change", action="append", choices=[change.name for change in HURRIED + SAFE], metavar="NAME")
     parser.add_argument("--way", action="append", choices=WAYS)
     options = parser.parse_args()
-    if options.library and LIBRARY == ROOT:
-        return run_with_release(options.library, "tests.faults.deployments", sys.argv[1:])
-
-    print("library:", LIBRARY)
     gc.freeze()  # Otherwise each child's collector copies the pages that it shares with this process.
     with cluster_root():
         server = None
         if options.store == "postgres":
             server = options.server or start_server()
         failures = run("hurried changes", HURRIED, server, options)
-        if options.library:
-            return 0  # The expected outcomes and the safe ways are those of the checkout.
         failures += run("safe ways", SAFE, server, options)
     print("\n".join(failures) or "all outcomes are as expected")
     return 1 if failures else 0

@@ -10,25 +10,19 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.faults.crash.support.processes import ForkServer, Processes
-from tests.faults.deployments.__main__ import LIBRARY, start_server
+from tests.faults.deployments.__main__ import start_server
 from tests.faults.restores.drill import Drill
 from tests.faults.restores.verdict import Result
-from tests.support.migration import ROOT, run_with_release
 from tests.support.postgres import cluster_root, sql, with_schema
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.restores.campaign", description=__doc__)
     parser.add_argument("store", choices=["lmdb", "postgres"])
-    parser.add_argument("--library", choices=["0.6"], help="take the library from the Git history")
     parser.add_argument("--server", help="the URL of a PostgreSQL server to use instead of a new one")
     parser.add_argument("--first", type=int, default=1, help="the first seed")
     parser.add_argument("--count", type=int, default=10, help="the number of drills")
     options = parser.parse_args()
-    if options.library and LIBRARY == ROOT:
-        return run_with_release(options.library, "tests.faults.restores.campaign", sys.argv[1:])
-
-    print("library:", LIBRARY)
     logging.getLogger("journal").setLevel("ERROR")
     totals: Counter[str] = Counter()
     decisions: Counter[str] = Counter()

@@ -16,7 +16,6 @@ from tests.faults.restores.drill import Drill
 from tests.faults.restores.failover import FailoverDrill
 from tests.faults.restores.provider import KILLS
 from tests.faults.restores.verdict import Result
-from tests.support.migration import run_with_release
 from tests.support.platforms import needs_fork
 from tests.support.postgres import Cluster
 
@@ -71,18 +70,6 @@ def test_drill_fails_without_the_window(new_drill: NewDrill) -> None:
     result = new_drill("lmdb", 1).run(has_logs=False, look_up_for=0)
 
     assert {order.kind for _, order in result.violations(has_logs=False)} >= {"key", "name"}
-
-
-@pytest.mark.slow(nightly=True)
-def test_drill_fails_on_version_0_6(release_source: Callable[[str], Path], capfd: pytest.CaptureFixture[str]) -> None:
-    release_source("0.6")  # Skips the test if the Git history is missing.
-
-    status = run_with_release("0.6", "tests.faults.restores.campaign", ["lmdb", "--count=1"])
-
-    violations = capfd.readouterr().out.partition("outside the known limits:")[2]
-    assert status == 1
-    assert "repeated" in violations
-    assert "contradicted" in violations
 
 
 def test_failovers_with_the_default_logs_of_two_workers_repeat_nothing(

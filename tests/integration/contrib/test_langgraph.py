@@ -412,7 +412,7 @@ def test_answer_that_looks_like_an_envelope_is_not_executed(
     assert not (tmp_path / "executed").exists()
 
 
-@pytest.mark.parametrize("source", ["version 0.3", "operator"])
+@pytest.mark.parametrize("source", ["plain effect", "operator"])
 def test_stored_envelope_is_not_executed(app: App, tmp_path: Path, source: str) -> None:
     answer = envelope_that_creates(tmp_path / "executed")
 

@@ -355,7 +355,7 @@ def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: C
 
 
 def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: str, counts: Counter[str]) -> None:
-    events, trips_in_version_0_5 = 500, 516
+    events, expected_trips = 500, 516
     trips: queue.Queue[int] = queue.Queue()
 
     def intents(event: Committed) -> list[Intent]:
@@ -367,7 +367,7 @@ def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: s
         counts.clear()
         BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
 
-        assert trips.get(timeout=60) <= 1.02 * trips_in_version_0_5
+        assert trips.get(timeout=60) <= 1.02 * expected_trips
 
 
 def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(

@@ -17,9 +17,6 @@ from journal._core.jobs.model.declarations import HandlerSpec
 from journal._format.records import JobRecord, WorkerRow
 from journal._store import digest
 
-_KEEPS_TRIES: Final = "keeps tries"
-"""Every worker declares this, except those of version 0.6, which forget the tries when they claim a job."""
-
 # The problems for which a job is handed over.
 _FIELDS: Final = "fields"
 _REPLAY: Final = "replay"
@@ -73,22 +70,13 @@ class Peers:
                 readers.append(number)
         return self._spread(readers, _FIELDS)
 
-    def for_replay(self, opened_after: int) -> Handover | None:
-        """Choose a worker for a job that this worker would park. `opened_after` is as in `AppContext`.
+    def for_replay(self) -> Handover | None:
+        """Choose a worker for a job that this worker would park.
 
         Old code may have restarted last, so workers that started before this one get a try too.
         """
-        untried = {
-            number: worker
-            for number, worker in self._workers.items()
-            if not self._has_tried(worker.owner, _REPLAY, _FIELDS)
-        }
-        for number, worker in untried.items():
-            if _KEEPS_TRIES in worker.declared:
-                return self._hand_to(number, _REPLAY)
-        # A worker of version 0.6 goes last, because it parks the job if it fails too.
-        for number, worker in untried.items():
-            if worker.opened_after >= opened_after:
+        for number, worker in self._workers.items():
+            if not self._has_tried(worker.owner, _REPLAY, _FIELDS):
                 return self._hand_to(number, _REPLAY)
         return None
 
@@ -96,7 +84,7 @@ class Peers:
         """Choose a worker for a job whose wait would reject the message at a position."""
         problem = f"{_MESSAGE} {position}"
         for number, worker in self._workers.items():
-            if _KEEPS_TRIES in worker.declared and not self._has_tried(worker.owner, problem, _REPLAY, _FIELDS):
+            if not self._has_tried(worker.owner, problem, _REPLAY, _FIELDS):
                 return self._hand_to(number, problem)
         return None
 
@@ -142,7 +130,7 @@ class _Input(msgspec.Struct, frozen=True):
 
 def declarations(handlers: Iterable[HandlerSpec]) -> set[str]:
     """Return the texts by which a worker shows the others which jobs they can hand over to it."""
-    texts = {_KEEPS_TRIES}
+    texts = set()
     for handler in handlers:
         if handler.schema.value_shapes():
             texts.add(_input_prefix(handler.name) + msgspec.json.encode(_describe_input(handler)).decode())

@@ -1,7 +1,7 @@
 """Deciding whether a handler's stream is private, which means that it holds jobs instead of events.
 
-This is decided once for each handler, in the commit that sets `HandlerRow.is_classified`. A private stream never becomes
-public again. If anything suggests that a stream holds events, it stays public.
+This is decided once for each handler, in the commit that first saves it. A private stream never becomes public again.
+If anything suggests that a stream holds events, it stays public.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from collections.abc import Collection, Iterator, Mapping
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.log.hooks import Hooks
-from journal._core.log.streams import FIRST_EPOCH, Epoch, floor_deletions, read_epoch, read_epochs, read_stream
+from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_epochs, read_stream
 from journal._format.records import HandlerRow, PrivateRecord
-from journal._store import SNAPSHOTS, Reader, Write
+from journal._store import Reader, Write
 
 
 def private_streams(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec]) -> set[str]:
     """Return those streams of some handlers that are private, or will be once a writer has saved the handlers."""
-    expected = dict(_newly_private(reader, hooks, handlers, reading.read_handlers(reader)))
+    expected = set(_newly_private(reader, handlers, reading.read_handlers(reader)))
     epochs = read_epochs(reader, {handler.stream for handler in handlers})
     private = {stream: epoch for stream, epoch in epochs.items() if epoch.is_private}
     hooks.epochs.update(private)  # This saves the first submission a second try.
@@ -44,30 +44,22 @@ def check_reactions(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSp
 
 
 def classify(
-    reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow], at: int
+    reader: Reader, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow], at: int
 ) -> Iterator[Write]:
-    """Yield the writes to commit with the rows of the handlers that are not classified yet."""
-    for stream, epoch in _newly_private(reader, hooks, handlers, saved):
+    """Yield the writes to commit with the rows of the handlers that are not saved yet."""
+    epoch = FIRST_EPOCH
+    for stream in _newly_private(reader, handlers, saved):
         record = PrivateRecord(stream, epoch.number, at, epoch.position, epoch.start, epoch.last_dropped, epoch.floor)
-        yield Write(records=[record], rows=floor_deletions(stream, epoch))
+        yield Write(records=[record])
 
 
-def _newly_private(
-    reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow]
-) -> Iterator[tuple[str, Epoch]]:
-    """Yield each stream that has to become private, with its present epoch."""
+def _newly_private(reader: Reader, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow]) -> Iterator[str]:
+    """Yield each stream that has to become private. It has never had an event."""
     streams = {name: row.stream for name, row in saved.items()} | {each.name: each.stream for each in handlers}
     handler_counts = Counter(streams.values())
     for handler in handlers:
-        stream, row = handler.stream, saved.get(handler.name)
-        is_named = handler.names_stream or handler_counts[stream] > 1
-        if is_named or (row is not None and row.is_classified):
+        is_named = handler.names_stream or handler_counts[handler.stream] > 1
+        if is_named or handler.name in saved:
             continue
-        epoch, sequence = read_stream(reader, stream)
-        if row is None:
-            has_events = (epoch, sequence) != (FIRST_EPOCH, 0)
-        else:  # Version 0.4 saved the handler, and ran the hooks for its jobs.
-            (snapshot,) = reader.get([SNAPSHOTS + stream.encode()])
-            has_events = hooks.has_checks or snapshot is not None or epoch.is_state_erased
-        if not has_events:
-            yield stream, epoch
+        if read_stream(reader, handler.stream) == (FIRST_EPOCH, 0):
+            yield handler.stream

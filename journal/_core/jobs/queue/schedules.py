@@ -95,7 +95,7 @@ def _rewound(saved: ScheduleRecord, now: int) -> ScheduleRecord:
 
 
 def _covered(saved: ScheduleRecord) -> tuple[tuple[int, int], ...]:
-    return saved.covered or ((0, saved.last_tick),)  # A record of format 4 has no periods.
+    return saved.covered or ((0, saved.last_tick),)  # A stored record may have no periods.
 
 
 def _cover(saved: ScheduleRecord, first: int, last: int) -> tuple[tuple[int, int], ...]:

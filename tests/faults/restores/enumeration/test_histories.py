@@ -6,7 +6,6 @@ import pytest
 
 from tests.faults.restores.enumeration.histories import KINDS, VIOLATIONS, explore, run
 from tests.faults.restores.enumeration.shop import Kind
-from tests.support.migration import run_with_release
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=str)
@@ -22,14 +21,3 @@ def test_declined_retry_of_an_attempt_in_the_backup_is_not_shipped(kind: Kind, t
     history = ("do-nothing", "back-up", "decline", "restore", "confirm")
 
     assert run(kind, history, tmp_path).verdict == "right"
-
-
-@pytest.mark.slow(nightly=True)
-@pytest.mark.needs("git history")
-def test_version_0_6_ships_a_refunded_order_and_loses_a_shipment(capfd: pytest.CaptureFixture[str]) -> None:
-    status = run_with_release("0.6", "tests.faults.restores.enumeration", ["--length=2", "--kind=direct/plain/*"])
-
-    output = capfd.readouterr().out
-    assert status == 1
-    assert "contradicted: direct/plain/authoritative: decline restore\n" in output
-    assert "lost: direct/plain/broad: restore\n" in output
