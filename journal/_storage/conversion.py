@@ -12,7 +12,7 @@ from journal._store import PAGE_RECORDS, WORKERS, Reader, Write, prefix_end
 
 
 def convert(reader: Reader) -> Write:
-    """Return the rows to put or delete, and the records to index.
+    """Return the rows to put or delete.
 
     Add each step of the migration here. A step does not see the changes of another. It must not read the whole log,
     because the service is stopped meanwhile. The write has no guards.

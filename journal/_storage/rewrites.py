@@ -12,7 +12,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from journal._format.records import CompactionRecord, LogRecord, PrunedRecord
+from journal._format.records import LogRecord, PrunedRecord
 from journal._store import Reader, index_keys
 
 Rewrites = Sequence[tuple[int, LogRecord]]
@@ -63,9 +63,6 @@ def plan_rewrites(rewrites: Rewrites, stored: dict[int, PrunedRecord], head: int
     ends = sorted(stored)
     pruned = dict(stored)
     for position, record in rewrites:
-        if type(record) is CompactionRecord:
-            plan.rows.update(dict.fromkeys(index_keys(record), position))
-            continue
         first = position
         index = bisect_left(ends, position)
         if index < len(ends) and stored[ends[index]].first <= position:

@@ -7,7 +7,6 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
 import zipfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -131,12 +130,3 @@ def write_old_journal(old_version: OtherVersion, location: str) -> str:
     old_version.run(f"location = {location!r}")
     old_version.run("with journal.open(location) as j: j.append('orders', 'book', op_id='1')")
     return location
-
-
-def run_with_release(release: str, module: str, arguments: list[str]) -> int:
-    """Run a module of the tests with the library of an earlier release, and return its exit status."""
-    with tempfile.TemporaryDirectory() as directory:
-        archive = subprocess.check_output(["git", "archive", COMMITS[release], "journal", "recovery"], cwd=ROOT)
-        subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join([directory, str(ROOT)])}
-        return subprocess.call([sys.executable, "-m", module, *arguments], cwd=directory, env=environment)

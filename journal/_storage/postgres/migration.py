@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from journal._format.records import FORMAT_VERSION
-from journal._storage import conversion, rewrites, transfer
+from journal._storage import conversion, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.batch import Batch
 from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection, StatementError
@@ -88,7 +88,7 @@ def _upgrade(connection: Connection, location: str, stopped_owners: set[int]) ->
 
 def _apply(connection: Connection, write: Write, witness: Witness) -> None:
     batch = Batch()
-    batch.add(write, {}, rewrites.plan_rewrites(write.rewrites, stored={}, head=0))
+    batch.add(write, {}, None)
     # No handle writes as owner 0, and each migration has a higher number than the last.
     request = batch.encode(owner=0, number=FORMAT_VERSION, reserve_for=None, is_first_request=False)
     reply = connection.execute(_APPLY, (witness.to_composite(), request))

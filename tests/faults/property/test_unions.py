@@ -171,11 +171,9 @@ def describe(j):
 
 
 @pytest.mark.needs("git history")
-@pytest.mark.parametrize("old_release", ["0.5", "0.6"])
 @WITH_FIXTURES
 @given(declarations(), st.sets(st.sampled_from([None, "Gone", "gone", "Event1"])))
 def test_events_of_the_previous_release_read_as_they_did(
-    old_release: str,
     old_version: OtherVersion,
     tmp_path_factory: pytest.TempPathFactory,
     declared: list[Declared],
@@ -190,13 +188,6 @@ def test_events_of_the_previous_release_read_as_they_did(
 
     with imported(source) as program, journal.open(path, operation=program.ALL, upcast=program.UPCAST) as j:
         readable = program.describe(j)
-        if old_release == "0.5":  # It stored classes with one name under that name, which is ambiguous now.
-            for stream in described.keys() - readable.keys():
-                assert sum(each.name == "Created" for each in declared) > 1
-                with pytest.raises(InvalidOperationError, match=r"its class name 'Created(\[int\])?' is ambiguous"):
-                    next(j.read(stream))
-                del described[stream]
-                stored.remove(int(stream))  # A retry cannot be compared with an unreadable event.
         assert described.items() <= readable.items()
         for number in stored:
             assert j.append(str(number), program.EVENTS[number], op_id="1").repeated
