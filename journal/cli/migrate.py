@@ -21,6 +21,7 @@ def migrate(
             help="Print the SQL that creates a new PostgreSQL schema, without connecting. It cannot upgrade one.",
         ),
     ] = False,
+    create: Annotated[bool, typer.Option("--create", help="Create a local journal if it does not exist.")] = False,
     as_json: common.AsJson = False,
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.
@@ -32,7 +33,7 @@ def migrate(
         if sql:
             _print_script(path, as_json=as_json)
             return
-        before = locations.migrate(path)
+        before = locations.migrate(path, create=create)
     if before == FORMAT_VERSION:
         result = "already has"
     elif before:

@@ -105,8 +105,8 @@ def test_warning_about_an_old_event_does_not_require_the_old_lines(tmp_path: Pat
 
 def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
     path, log = logged
-    lines = log.read_text().splitlines(keepends=True)
-    log.write_text("".join(["no json\n", '["another\'s"]\n', *lines[4:]]))
+    creation, *lines = log.read_text().splitlines(keepends=True)
+    log.write_text("".join([creation, "no json\n", '["another\'s"]\n', *lines[4:]]))
     with gzip.open(f"{log}.1.gz", "wt") as rotated:
         rotated.writelines(lines[:4])
 
@@ -278,6 +278,7 @@ def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
 @pytest.fixture
 def orders(tmp_path: Path) -> tuple[Path, Path]:
     log = tmp_path / "log.jsonl"
+    journal.open(tmp_path / "journal").close()  # The log then has only one line for each event.
     with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
         for op_id in "abc":
             j.append("orders", 1, op_id=op_id, actor="ann")

@@ -360,5 +360,5 @@ def test_show_has_a_result_that_a_timeout_hid(tmp_path: Path, caplog: pytest.Log
         pay.submit(1, id="a")
         shop.recover()
 
-    assert [message.split()[0] for message in caplog.messages] == ["result_hidden"]
+    assert [message.split()[0] for message in caplog.messages] == ["journal_created", "result_hidden"]
     assert "hid the result" in CliRunner().invoke(app, ["show", str(tmp_path / "shop.journal"), "a"]).output

@@ -138,7 +138,7 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
     app.journal.backup("copy")
     for number in range(6):
         app.journal.step(str(number), lambda: 1)
-    lines = LOG.read_text().splitlines(keepends=True)
+    _creation, *lines = LOG.read_text().splitlines(keepends=True)
     LOG.write_text(lines[5] + lines[1] + lines[4])
 
     assert losses("first", "last") == [("lines", 1, 1), ("lines", 3, 4)]
@@ -148,7 +148,7 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
 def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytest.LogCaptureFixture) -> None:
     app.journal.append_all("orders", [("1", 1), ("2", 2)])
     app.journal.backup("copy")
-    LOG.write_text(LOG.read_text().splitlines(keepends=True)[0])
+    LOG.write_text(next(line for line in LOG.read_text().splitlines(keepends=True) if "operation_committed" in line))
 
     assert losses("first", "last") == [("lines", 2, 2)]
     with journal.open("copy") as j:
@@ -348,3 +348,19 @@ def test_logs_are_listed_and_applied_on_postgres(app: App, postgres_url: str) ->
     assert (lost["lost"], lost["op_id"]) == ("event", "7")
     with journal.open(postgres_url, grace=0) as j:
         assert isinstance(j.effect("mail-17", run=lambda: "sent again"), journal.Uncertain)
+
+
+@pytest.mark.parametrize("name", ["positions", "position=9 journal_id=1 effect_intended"])
+def test_location_in_the_line_of_a_creation_is_not_taken_for_a_record(tmp_path: Path, name: str) -> None:
+    log = tmp_path / "service.log"
+    logger = logging.Logger("service", logging.INFO)  # noqa: LOG001 - no other test may share it
+    with contextlib.closing(logging.FileHandler(log)) as handler:
+        logger.addHandler(handler)
+        with journal.open(tmp_path / name, logger=logger) as j:
+            j.backup(tmp_path / "copy")
+            j.effect("mail-17", run=lambda: "sent")
+
+    assert run("audit", "logs", tmp_path / name, log).exit_code == 0
+    with journal.open(tmp_path / "copy") as j:
+        j.confirm_restored(logs=[log])
+        assert Admin(j).status().lost_effects == 1

@@ -29,11 +29,26 @@ def logger() -> RecordingLogger:
 
 @pytest.fixture
 def logged_journal(open_journal: Callable[..., Journal], logger: RecordingLogger) -> Journal:
-    return open_journal(logger=logger)
-
-
-def test_event_has_the_kind_of_its_record(open_journal: Callable[..., Journal], logger: RecordingLogger) -> None:
     j = open_journal(logger=logger)
+    logger.lines.clear()
+    return j
+
+
+def test_only_the_open_that_creates_a_journal_warns(
+    open_journal: Callable[..., Journal], logger: RecordingLogger
+) -> None:
+    j = open_journal(logger=logger)
+    j.close()
+    open_journal(logger=logger)
+    journal.open(":memory:", logger=logger).close()
+
+    (line,) = logger.lines
+    assert (line.level, line.event) == ("warning", "journal_created")
+    assert line.values == {"journal_id": j.journal_id, "location": j.path}
+
+
+def test_event_has_the_kind_of_its_record(logged_journal: Journal, logger: RecordingLogger) -> None:
+    j = logged_journal
     j.append("s", 1, op_id="1")
     accept(j, "k")
     j.step("k", lambda: 1)
@@ -319,6 +334,7 @@ def run_program(path: Path, body: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.slow
 def test_success_prints_nothing_by_default(path: Path) -> None:
+    journal.open(path).close()
     done = run_program(
         path,
         """
@@ -373,6 +389,7 @@ def test_standard_library_logger_is_supported(
     accept(j, "k")
 
     assert [(record.name, record.getMessage().split()[0]) for record in caplog.records] == [
+        ("mine", "journal_created"),
         ("mine", "effect_intended"),
         ("mine", "effect_accepted"),
     ]

@@ -19,7 +19,17 @@ from rich.text import Text
 
 import journal
 from journal._support import processes
-from journal.cli.common import EXIT_FOUND, AsJson, conclude, escape, fail, format_count, handle_errors, print_json
+from journal.cli.common import (
+    EXIT_FOUND,
+    AsJson,
+    conclude,
+    escape,
+    fail,
+    format_count,
+    handle_errors,
+    print_json,
+    quiet_logger,
+)
 from journal.cli.demo.checks import Checks, check_journal
 from journal.cli.demo.deliveries import generate_deliveries, read_deliveries
 from journal.cli.demo.service import SERVICES, STREAMS
@@ -94,7 +104,7 @@ def demo(
     if location == ":memory:":
         fail("a journal in memory cannot survive a kill; pass a durable location to --journal")
     if location is not None:
-        with handle_errors(), journal.open(location) as j:
+        with handle_errors(), journal.open(location, logger=quiet_logger()) as j:
             if j.head():
                 fail(f"{j.path} already has records; pass a new or empty journal to --journal")
     unique = len({delivery.delivery for delivery in deliveries})

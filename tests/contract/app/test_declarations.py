@@ -137,3 +137,11 @@ def test_override_uses_another_journal_and_clock(app: App) -> None:
         assert handler.submit(2, id="a").info().submitted_at == 5
     app.recover()
     assert handler.job("a").result(0) == 1
+
+
+@pytest.mark.parametrize("options", [{"create": False}, {"schema": "shop", "failover": "lossless"}])
+def test_override_omits_the_options_of_the_usual_location(tmp_path: Path, options: dict[str, Any]) -> None:
+    app = App("postgresql://db.example/shop", **options)
+
+    with app.override(tmp_path / "test.journal"):
+        assert app.journal.append("orders", 1, op_id="1").position == 1

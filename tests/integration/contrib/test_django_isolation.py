@@ -123,6 +123,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("runner", RUNNERS)
 def test_tests_on_sqlite_do_not_open_the_real_journal(runner: str) -> None:
+    configure({"LOCATION": "shop.journal", "OPTIONS": {"create": False}})
     django_project.write({"shop/jobs.py": JOBS + "app.journal  # a use during startup"})
     run(sys.executable, *RUNNERS[runner])
     assert not Path("shop.journal").exists()

@@ -140,7 +140,7 @@ def test_override_warns_of_neither_loops_nor_logs(app: App, tmp_path: Path, capl
         guests.rebuild()
         asyncio.run(serve(app))
 
-    assert caplog.messages == []
+    assert [message.split()[0] for message in caplog.messages] == ["journal_created"]
 
 
 @pytest.mark.parametrize("level, count", [(logging.INFO, 0), (logging.WARNING, 1)])

@@ -162,8 +162,8 @@ def test_events_are_forwarded_to_the_standard_logger(
         with journal.open(tmp_path / "other") as j:
             j.append("orders", {"order": 7}, op_id="order-7")
 
-    one, other = [record.getMessage().partition(" journal_id=")[0] for record in caplog.records]
-    assert one == other == "operation_committed"
+    events = [record.getMessage().partition(" journal_id=")[0] for record in caplog.records]
+    assert events == ["journal_created", "operation_committed"] * 2
 
 
 def test_span_is_recorded_if_the_logger_raises(tmp_path: Path, telemetry: Telemetry) -> None:

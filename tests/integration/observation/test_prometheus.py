@@ -110,6 +110,7 @@ def test_read_error_is_logged_and_reported_as_down(
     with journal.open(tmp_path / "one") as j:
         registry.register(JournalCollector(j))
         monkeypatch.setattr(journal.Journal, "stats", fail)
+        caplog.clear()
 
         assert scrape(registry, tmp_path / "one") == {"up": 0}
         assert caplog.messages == [f"stats_failed journal_id={j.journal_id!r} error='OSError: gone'"]
