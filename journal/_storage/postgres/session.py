@@ -34,6 +34,7 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
 
     journal_id: str
     failover: str | None
+    fsync: str = "required"
     restored_at: int = 0
     changed_at: int = -1
     head: int = 0
@@ -41,8 +42,8 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
 
     def to_composite(self) -> bytes:
         """Return the parameter of a read or commit. For speed, its field count and numbers are packed in one call."""
-        start = _pack_witness_start(6, BIGINT, 8, self.restored_at, BIGINT, 8, self.changed_at, BIGINT, 8, self.head)
-        return start + binary.bytea(self.digest) + _encode_names(self.journal_id, self.failover)
+        start = _pack_witness_start(7, BIGINT, 8, self.restored_at, BIGINT, 8, self.changed_at, BIGINT, 8, self.head)
+        return start + binary.bytea(self.digest) + _encode_names(self.journal_id, self.failover, self.fsync)
 
     def to_jsonb(self) -> bytes:
         """Return the parameter of `MANAGE`."""
@@ -51,8 +52,8 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
 
 
 @lru_cache
-def _encode_names(journal_id: str, failover: str | None) -> bytes:
-    return binary.text(journal_id) + binary.text(failover)
+def _encode_names(journal_id: str, failover: str | None, fsync: str) -> bytes:
+    return binary.text(journal_id) + binary.text(failover) + binary.text(fsync)
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
@@ -79,7 +80,7 @@ class ServerSession:
 
     def __init__(self, client: Client, journal_id: str, *, readonly: bool) -> None:
         self.client = client
-        self.witness = Witness(journal_id, None if readonly else client.address.failover)
+        self.witness = Witness(journal_id, None if readonly else client.address.failover, client.address.fsync)
         self.is_restored = False
         self.on_restored: Callable[[], None] = lambda: None
         self._lock = threading.RLock()
@@ -122,6 +123,6 @@ class ServerSession:
             if reply.restored_at > known.restored_at:
                 self.is_restored = True
                 self.on_restored()
-            self.witness = Witness(
-                known.journal_id, known.failover, reply.restored_at, reply.changed_at, reply.head, reply.digest
+            self.witness = msgspec.structs.replace(
+                known, restored_at=reply.restored_at, changed_at=reply.changed_at, head=reply.head, digest=reply.digest
             )

@@ -12,6 +12,7 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 FAILOVER_MODES: Final = ("detect", "lossless", "unchecked")
+FSYNC_MODES: Final = ("required", "unchecked")
 
 
 @dataclass(frozen=True)
@@ -21,6 +22,7 @@ class Address:
     location: str
     schema: str
     failover: str
+    fsync: str
     parameters: dict[str, Any] = field(repr=False)
 
     def qualify(self, sql: str) -> str:
@@ -28,15 +30,15 @@ class Address:
         return sql.replace(":schema", f'"{self.schema}"')
 
 
-def parse_url(url: str, schema: str | None = None, failover: str | None = None) -> Address:
-    """Parse a libpq URL that may also have the query parameters `schema` and `failover`.
+def parse_url(url: str, schema: str | None = None, failover: str | None = None, fsync: str | None = None) -> Address:
+    """Parse a libpq URL that may also have the query parameters `schema`, `failover` and `fsync`.
 
     Raises:
         ValueError: The URL or an option is invalid, or the URL contradicts an argument.
     """
     rest = url.partition("://")[2]
     base, _, query = rest.partition("?")
-    options, others = {"schema": schema, "failover": failover}, []
+    options, others = {"schema": schema, "failover": failover, "fsync": fsync}, []
     for item in filter(None, query.split("&")):
         name, _, value = item.partition("=")
         if name not in options:
@@ -58,16 +60,19 @@ def parse_url(url: str, schema: str | None = None, failover: str | None = None) 
 
     schema = "journal" if options["schema"] is None else options["schema"]
     failover = "detect" if options["failover"] is None else options["failover"]
+    fsync = "required" if options["fsync"] is None else options["fsync"]
     if type(schema) is not str or not re.fullmatch(r"(?!pg_)[A-Za-z0-9_-]{1,63}", schema):
         raise ValueError(
             f"schema must be 1 to 63 ASCII letters, digits, _ or -, without the prefix pg_, not {schema!r}"
         )
     if failover not in FAILOVER_MODES:
         raise ValueError(f"failover must be one of {', '.join(FAILOVER_MODES)}, not {failover!r}")
+    if fsync not in FSYNC_MODES:
+        raise ValueError(f"fsync must be one of {', '.join(FSYNC_MODES)}, not {fsync!r}")
     hosts, ports = (parameters.get(name, "").split(",") for name in ("host", "port"))
     servers = ",".join(
         (f"[{host}]" if ":" in host else quote(host, safe="")) + (port and f":{port}")
         for host, port in zip(hosts, ports * len(hosts), strict=False)
     )
     location = f"postgresql://{servers}/{quote(parameters.get('dbname', ''))}?schema={schema}"
-    return Address(location, schema, failover, parameters)
+    return Address(location, schema, failover, fsync, parameters)

@@ -17,6 +17,7 @@ from journal._runtime.locations import migrate
 from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from tests.support.journals import accept
 from tests.support.postgres import Cluster, connect, free_port, sql
+from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.postgres
 
@@ -47,6 +48,7 @@ def test_malformed_url_is_rejected(rest: str) -> None:
         ("", {"schema": 'a"; --'}, "schema must be"),
         ("?schema=", {}, "schema must be"),
         ("?failover=yes", {}, "detect, lossless, unchecked"),
+        ("?fsync=off", {}, "required, unchecked"),
         ("?schema=a", {"schema": "b"}, "only one"),
     ],
 )
@@ -139,11 +141,37 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
 
 
 @pytest.mark.slow
-def test_server_without_fsync_is_rejected(new_cluster: Callable[..., Cluster]) -> None:
+def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
+    new_cluster: Callable[..., Cluster], tmp_path: Path
+) -> None:
     url = new_cluster(fsync="off").url.replace("@", f":{PASSWORD}@")
 
-    assert_rejected(url, JournalUnavailableError, "set fsync=on")
+    assert_rejected(url, JournalUnavailableError, "set fsync=on, or add fsync=unchecked")
     assert not has_schema(url)
+
+    with journal.open(url, fsync="unchecked") as j:
+        accept(j, "k")
+        j.backup(tmp_path / "backup")
+    assert_rejected(url, JournalUnavailableError, "fsync=off")
+
+    restored = f"{url}?schema=restored&fsync=unchecked"
+    journal.restore(tmp_path / "backup", restored)
+    with journal.open(restored) as j:
+        j.confirm_restored()
+        assert [record.key for record in j.effects()] == ["k"]
+
+
+@pytest.mark.slow
+def test_open_journal_stops_writing_if_fsync_is_turned_off(new_cluster: Callable[..., Cluster]) -> None:
+    url = new_cluster().url
+    with journal.open(url, wait_timeout=0) as j, journal.open(url, schema="other", fsync="unchecked") as unchecked:
+        sql(url, "ALTER SYSTEM SET fsync = off")
+        sql(url, "SELECT pg_reload_conf()")
+        wait_until(lambda: sql(url, "SHOW fsync") == [("off",)])
+
+        accept(unchecked, "k")
+        with pytest.raises(JournalUnavailableError):
+            accept(j, "k")
 
 
 @pytest.mark.slow
@@ -207,3 +235,10 @@ def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -
     with journal.open(postgres_url) as j:
         j.append("s", 2, op_id="2")
         assert [committed.at for committed in j.read()] == [7, pytest.approx(tomorrow, abs=3_600e9)]
+
+
+def test_warning_of_a_creation_has_no_password(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
+    with journal.open(f"{postgres_url}&sslpassword={PASSWORD}") as j:
+        (record,) = caplog.records
+        assert vars(record)["location"] == j.path
+        assert PASSWORD not in repr(vars(record))

@@ -1,8 +1,8 @@
 -- The steps of a move or restore. They run with the privileges of their caller, which must own the schema.
 
 CREATE TYPE :schema.move_step AS (
-    name text, transfer_id text, mark bytea, journal_id text, created_at bigint, failover text, owners bigint[],
-    after bigint, through bigint, records :schema.log[], puts :schema.map[]
+    name text, transfer_id text, mark bytea, journal_id text, created_at bigint, failover text, fsync text,
+    owners bigint[], after bigint, through bigint, records :schema.log[], puts :schema.map[]
 );
 
 CREATE FUNCTION :schema.hash_log_v6(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
@@ -56,7 +56,7 @@ BEGIN
         INSERT INTO :schema.heartbeats (owner, host, pid, process_start, process_scope, ended_at)
         SELECT unnest(s.owners), '', 0, 0, '', now();
         PERFORM setval(':schema.outbox_ids', max(id)) FROM :schema.outbox;
-        h := :schema.with_lineage(h, s.failover);
+        h := :schema.with_lineage(h, s.failover, s.fsync);
         UPDATE :schema.header
         SET (transfer_id, object_ids, system_id, timeline) = (NULL, h.object_ids, h.system_id, h.timeline);
     END CASE;
