@@ -61,16 +61,17 @@ def verify_directory(directory: str) -> Iterator[Finding]:
         FileNotFoundError: The directory has no data file.
         PermissionError: The lock file is not writable.
         JournalFullError: The lock file is missing, and the disk is full.
-        UnsupportedFormatError: The data file is not a regular file, or has another format or a higher level.
+        UnsupportedFormatError: A file is not a regular file, or the journal has another format or a higher level.
         JournalBusyError: Another process kept the journal from being opened, usually during a vacuum.
         ChildProcessError: The subprocess could not be started.
     """
-    paths.check_regular_file(directory)
+    paths.check_regular_files(directory)
+    data_bytes = os.path.getsize(os.path.join(directory, paths.DATA_FILE))
     # The subprocess would report these as corruption.
     paths.check_reader_access(directory)
     if paths.LMDB_LOCK_FILE not in os.listdir(directory) and paths.is_disk_full(directory):
         raise JournalFullError(directory, f"there is no space to create {paths.LMDB_LOCK_FILE}")
-    lines, ending = _run_verifier(directory)
+    lines, ending = _run_verifier(directory, data_bytes)
     findings, last_message = [], ""
     for line in lines:
         if line.startswith('["') and line.endswith('"]'):
@@ -91,14 +92,14 @@ def verify_directory(directory: str) -> Iterator[Finding]:
     return iter(findings if FINISHED in lines else [*findings, Finding("file", None, problem)])
 
 
-def _run_verifier(directory: str) -> tuple[list[str], str]:
+def _run_verifier(directory: str, data_bytes: int) -> tuple[list[str], str]:
     """Return the output of the subprocess and a description of how it ended."""
     programs = processes.python_programs()
     # Under uWSGI or in a frozen application, sys.executable would start the application again.
     if os.path.basename(sys.executable or "").startswith(("python", "pypy")):
         programs.insert(0, sys.executable)
     program = next((program for program in programs if os.access(program, os.X_OK)), programs[0])
-    timeout = _TIMEOUT_SECONDS + os.path.getsize(os.path.join(directory, paths.DATA_FILE)) // _BYTES_PER_SECOND_MIN
+    timeout = _TIMEOUT_SECONDS + data_bytes // _BYTES_PER_SECOND_MIN
     try:
         result = subprocess.run(  # noqa: S603 - runs this package in this interpreter
             [program, "-P", "-c", _MAIN, directory, *map(str, sys.path)],

@@ -29,6 +29,7 @@ RENAME_MARK_FILE: Final = "data.mdb.new-lock"
 """Exists while the rename of a new data file may not be durable."""
 COPY_DIRECTORY: Final = ".journal-copy"
 DIRECTORY_MODE: Final = 0o700
+_FILES: Final = (DATA_FILE, LMDB_LOCK_FILE, WRITER_LOCK_FILE, OWNERS_FILE, NEW_DATA_FILE, RENAME_MARK_FILE)
 
 _NEARLY_FULL_BYTES: Final = 4 * 1024 * 1024
 """LMDB reports every short write as EIO. With less free space than this, the cause is taken to be a full disk."""
@@ -97,7 +98,7 @@ def has_journal(directory: str) -> bool:
     """Return whether a directory has a data file; false if it is missing, empty or still being initialized.
 
     Raises:
-        UnsupportedFormatError: The directory has other contents, or has lost its data file.
+        UnsupportedFormatError: The directory has other contents, has lost its data file, or fails `check_regular_files`.
     """
     try:
         names = list_directory(directory)
@@ -105,8 +106,8 @@ def has_journal(directory: str) -> bool:
         return False
     except NotADirectoryError:
         raise unsupported(directory, "a file, not a directory") from None
+    check_regular_files(directory)
     if DATA_FILE in names:
-        check_regular_file(directory)
         return True
     if names <= {WRITER_LOCK_FILE, NEW_DATA_FILE, RENAME_MARK_FILE}:
         return False
@@ -117,10 +118,21 @@ def has_journal(directory: str) -> bool:
     raise unsupported(directory, f"a directory of other files ({min(names)!r})")
 
 
-def check_regular_file(directory: str) -> None:
-    """Reject a data file that is not a regular file. Opening a named pipe would block."""
-    if not stat.S_ISREG(os.stat(os.path.join(directory, DATA_FILE)).st_mode):
-        raise unsupported(directory, f"a {DATA_FILE} that is not a regular file")
+def check_regular_files(directory: str) -> None:
+    """Raise `UnsupportedFormatError` if one of the journal's files exists but is not a regular file.
+
+    The directory may come from an untrusted archive. LMDB would overwrite the target of a symbolic link, and opening a
+    named pipe would block.
+    """
+    for name in _FILES:
+        try:
+            mode = os.lstat(os.path.join(directory, name)).st_mode
+        except FileNotFoundError:
+            continue
+        if not stat.S_ISREG(mode):
+            kind = "a symbolic link" if stat.S_ISLNK(mode) else "a directory or special file"
+            advice = "put the file itself there, or link the whole directory" if name == DATA_FILE else "delete it"
+            raise UnsupportedFormatError(directory, f"{kind} in place of {name}", FORMAT_VERSION, advice)
 
 
 def list_directory(directory: str) -> set[str]:

@@ -6,7 +6,6 @@ two, with the same records. No other process may have the journal open.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Callable
 from functools import partial
@@ -32,8 +31,7 @@ def replace(old: Environment, fill: Callable[[Environment, Environment], None]) 
     The caller must have called `claim_handle_lock`, and must hold the writer lock.
     """
     directory, path = old.directory, os.path.join(old.directory, paths.NEW_DATA_FILE)
-    if os.path.islink(old.path):
-        raise OSError(errno.ELOOP, "cannot replace a symbolic link; link the journal's directory instead", old.path)
+    paths.check_regular_files(directory)  # They are opened again below, and may have changed since the handle opened.
     paths.clean_up(directory)
     size = os.path.getsize(old.path)
     try:

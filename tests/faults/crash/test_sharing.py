@@ -3,7 +3,6 @@
 import math
 import os
 import shutil
-from collections.abc import Callable
 from typing import Any
 
 import lmdb
@@ -36,14 +35,12 @@ def open_and_use(workspace: Workspace, name: str) -> int:
 # One data file in two directories
 
 
-@pytest.mark.parametrize("link", [os.link, os.symlink])
 @pytest.mark.parametrize("first_readonly", [False, True])
 @pytest.mark.parametrize("second_readonly", [False, True])
 def test_linked_data_file_opens_through_one_directory_at_a_time(
     processes: Processes,
     workspace: Workspace,
     *,
-    link: Callable[..., None],
     first_readonly: bool,
     second_readonly: bool,
 ) -> None:
@@ -51,7 +48,7 @@ def test_linked_data_file_opens_through_one_directory_at_a_time(
     processes.run(prepare, workspace)
     linked = Workspace(f"{workspace.directory}/linked")
     linked.path.mkdir(parents=True)
-    link(workspace.path / "data.mdb", linked.path / "data.mdb")
+    os.link(workspace.path / "data.mdb", linked.path / "data.mdb")
     holder = processes.start(hold_reading, workspace, readonly=first_readonly)
     assert holder.receive() == "open"
 

@@ -134,9 +134,10 @@ def test_no_commit_builds_on_a_rename_that_is_not_durable(store: LmdbStore, monk
 
 @needs_symlinks
 def test_symbolic_link_is_not_replaced(golden: Path, open_store: OpenStore) -> None:
+    store = open_store()
     (golden / "data.mdb").symlink_to((golden / "data.mdb").rename(golden.parent / "real"))
-    with pytest.raises(OSError):
-        open_store().vacuum()
+    with pytest.raises(UnsupportedFormatError):
+        store.vacuum()
     assert (golden / "data.mdb").is_symlink()
 
 
