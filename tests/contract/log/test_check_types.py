@@ -255,14 +255,36 @@ def test_old_backup_refuses_nothing_until_a_release_has_opened_it(open_journal: 
         open_journal(tmp_path / "for the same release", operation=Renamed)
 
 
-def test_corrupt_shape_is_replaced(open_journal: Open, deploy: Deploy) -> None:
+def with_shapes(*shapes: dict[str, Any]) -> Callable[[dict[str, Any]], bytes]:
+    return lambda history: msgspec.msgpack.encode(history | {"shapes": shapes})
+
+
+def with_deep_unknown_field(history: dict[str, Any]) -> bytes:
+    ending_in_none = msgspec.msgpack.encode(history | {"unknown": None})
+    return ending_in_none[:-1] + b"\x91" * 100_000 + ending_in_none[-1:]
+
+
+DAMAGED_HISTORIES = {
+    "noise": lambda _: b"noise",
+    "no shape": with_shapes(),
+    "no root": with_shapes({"classes": [], "roots": []}),
+    "missing root": with_shapes({"classes": [], "roots": [0]}),
+    "missing class": with_shapes({"classes": [{"name": "Sold", "fields": {"cents": {"classes": [1]}}}], "roots": [0]}),
+    "deep unknown field": with_deep_unknown_field,
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGED_HISTORIES)
+def test_malformed_shape_is_replaced(open_journal: Open, deploy: Deploy, damage: str) -> None:
     deploy(Sold, Sold(cents=1))
     with open_journal() as j:
         (row,) = scan_all(j._store, META + b"shapes/")
-        rows.commit(j, rows=[(row.key, b"noise")])
+        rows.commit(j, rows=[(row.key, DAMAGED_HISTORIES[damage](msgspec.msgpack.decode(row.value)))])
 
     deploy(Sold)
 
+    with open_journal() as j:
+        assert [each.value for each in scan_all(j._store, META + b"shapes/")] == [row.value]
     with refused():
         deploy(Renamed)
 
