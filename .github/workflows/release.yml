@@ -14,14 +14,18 @@ jobs:
   nightly:
     uses: ./.github/workflows/nightly.yml
 
+  # Any job of a run can replace an artifact, but the replacement gets another ID. So the later jobs download by ID.
+  # This job runs no tests, and restores no cache that a test could have written.
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 10
+    outputs:
+      artifact-id: ${{ steps.upload.outputs.artifact-id }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5.1.0
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1  # v6.3.0
         with:
           python-version: "3.11"
       - run: python -m pip install build twine
@@ -32,7 +36,8 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           ls "dist/effect_journal-$version.tar.gz"
           grep --fixed-strings "## $version - " CHANGELOG.md
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02  # v4.6.2
+        id: upload
         with:
           name: packages
           path: dist/
@@ -41,18 +46,19 @@ jobs:
   # This job has no checkout, so it can import only what the wheel contains.
   wheel:
     needs: build
+    permissions: {}
     strategy:
       matrix:
         python: ["3.11", "3.14"]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1  # v6.3.0
         with:
           python-version: ${{ matrix.python }}
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5.0.0
         with:
-          name: packages
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist/
       - name: Import the wheel without extras
         run: |
@@ -73,8 +79,8 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5.0.0
         with:
-          name: packages
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist/
       - uses: pypa/gh-action-pypi-publish@release/v1
