@@ -248,6 +248,78 @@ def test_cut_line_that_hides_the_next_one_confirms_nothing(app: App, intent: str
     assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
 
 
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+def test_line_that_is_cut_before_the_escaping_of_its_key_confirms_nothing(app: App) -> None:
+    app.journal.backup("copy")
+    app.journal.effect("mail\n17", run=lambda: "sent")
+    LOG.write_text(LOG.read_text().rpartition(" key_escaping")[0] + "\n")
+
+    assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
+
+
+LINE_BYTES_MAX = 16 * 2**20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("open_file", [open, gzip.open], ids=["plain", "gzip"])
+def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, open_file: Callable[..., Any]) -> None:
+    with open_file(LOG, "wb") as file:
+        file.write(intent.encode())
+        file.write(bytes(LINE_BYTES_MAX) + b"\n")
+        file.write(bytes(6 * LINE_BYTES_MAX))
+
+    for command in [(*CONFIRM, "--logs"), (*CONFIRM, "--dry-run", "--logs"), ("audit", "logs", "copy")]:
+        tracemalloc.start()
+        try:
+            result = run(*command, LOG)
+            peak_bytes = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+        assert result.exit_code == 2
+        assert "line 3 of old.log is longer than 16 MiB; shorten it" in result.stderr
+        assert peak_bytes < 6 * LINE_BYTES_MAX
+    assert not is_confirmed()
+
+
+MILLION = 10**6
+HOSTILE_TEXTS: dict[str, Callable[[], str]] = {
+    "long word in logfmt": lambda: "journal_id=a " + "a" * MILLION,
+    "long word in a collection": lambda: "a=[ " + "a" * MILLION + '] b={"',
+    "long prefix": lambda: "a=" * MILLION + "a journal_id='",
+    "many logfmt groups": lambda: "journal_id=a , " * 40_000,
+    "invalid JSON": lambda: '{"' * (2 * MILLION),
+    "shared message": lambda: json.dumps(
+        {"msg": "a " * 50_000} | {str(number): {"journal_id": 1} for number in range(30_000)}
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("text", HOSTILE_TEXTS)
+def test_hostile_line_is_read_in_linear_time(app: App, intent: str, text: str) -> None:
+    """With quadratic work, each of these lines takes longer than the timeout of a test."""
+    LOG.write_text(f"{intent}{app.journal.journal_id} position journal_id, {HOSTILE_TEXTS[text]()}\n")
+
+    result = run(*CONFIRM, "--logs", LOG)
+
+    assert (result.exit_code, "line 2 of old.log" in result.stderr, is_confirmed()) == (2, True, False)
+
+
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("wrappers, is_read", [(10, True), (200, False)])
+def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str, wrappers: int, is_read: bool) -> None:
+    line: dict[str, Any] = {"message": intent, "padding": " " * 100_000}
+    for _ in range(wrappers):
+        line = {"inner": line}
+    LOG.write_text(json.dumps(line) + "\n")
+
+    run(*CONFIRM, "--logs", LOG)
+
+    assert is_confirmed() == is_read
+
+
 def test_forged_failure_does_not_make_an_effect_run(app: App) -> None:
     app.journal.backup("copy")
     app.journal.effect("mail-17", run=lambda: "sent")

@@ -232,6 +232,35 @@ def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, sha
             assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
 
 
+CONTROL_KEYS: list[Any] = [
+    "mail:a\x1b[0mb",
+    "mail:a\nb",
+    "mail:a\\nb",
+    "mail:a%0Ab",
+    "mail:a%0A\nb",
+    "mail: '\"\\\r",
+    "".join(map(chr, [*range(0x20), *range(0x7F, 0xA0), 0x2028, 0x2029])),
+    ("mail", "%41\x1b[0m\x85\n"),
+]
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_key_with_control_characters_survives_each_format(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+        j.backup(tmp_path / "backup")
+        for key in CONTROL_KEYS:
+            j.effect(key, run=lambda: "sent")
+    lines = file.getvalue().splitlines()  # Some transports also end a line at other characters than a newline.
+
+    assert_intact(tmp_path, lines)
+    for log in kept_logs(tmp_path, lines):
+        with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
+            j.confirm_restored(logs=[log])
+            for key in CONTROL_KEYS:
+                assert isinstance(j.effect(key, run=lambda: "sent again"), journal.Uncertain)
+
+
 def as_csv(lines: list[str]) -> str:
     file = io.StringIO()
     csv.writer(file).writerows(("10:00", line) for line in lines)

@@ -70,6 +70,15 @@ def time_out() -> None:
     raise TimeoutError("no answer")
 
 
+def test_span_has_the_exact_text_of_a_key_with_control_characters(tmp_path: Path, telemetry: Telemetry) -> None:
+    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+        j.effect("mail\n7", run=lambda: "sent")
+
+    (span,) = telemetry.spans
+    assert span.attributes is not None
+    assert span.attributes["journal.effect.key"] == "mail\n7"
+
+
 def test_run_and_reconcile_create_spans_in_the_callers_trace(tmp_path: Path, telemetry: Telemetry) -> None:
     with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
         with telemetry.tracers.get_tracer("test").start_as_current_span("request") as request:
