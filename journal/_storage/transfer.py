@@ -3,23 +3,41 @@
 A move marks its target as incoming, seals its source, and then activates the target. Each step is durable before the next,
 and neither an incoming nor a sealed journal can be opened. A token ties the seal to one target, so that a sealed source
 never yields a second writable journal.
+
+If the move fails after the seal, it is undone in the same manner: the target first gets another token, so that no process
+can activate it with the old one, and only then is the source unsealed. A token that was revoked is never used again.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Final, Protocol
 
+from msgspec.structs import replace
+
 from journal._format.records import Header, MoveRow
-from journal._storage.verify import PAGE_ROWS, LogItem
-from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Reader, Row, checked, count_records, prefix_end
-from journal.errors import CorruptRecordError, JournalUnavailableError
+from journal._storage.verify import INCOMPLETE, PAGE_ROWS, LogItem
+from journal._store import (
+    DATA_TABLES,
+    INDEX_TABLES,
+    META,
+    MOVE_KEY,
+    WORKERS,
+    Reader,
+    Row,
+    checked,
+    count_records,
+    digest,
+    prefix_end,
+)
+from journal._support.sizes import OLDEST_FORMAT_VERSION
+from journal.errors import CorruptRecordError, JournalError, JournalUnavailableError, UnsupportedFormatError
 from journal.values import Finding
 
-MOVE_KEY: Final = META + b"move"
 LOCAL_KEYS: Final = (META + b"journal", MOVE_KEY)
 """LMDB's header and the `MoveRow`, which describe one location and are not copied."""
 TABLES: Final = sorted({*DATA_TABLES, *INDEX_TABLES} - {WORKERS})
@@ -53,14 +71,20 @@ class Endpoint(Protocol):
 
     location: str
 
-    def inspect(self) -> tuple[Header | None, MoveRow | None]:
-        """Return `(header, state of the last move)`. Each is `None` if it does not exist."""
+    def read_header(self) -> Header | None:
+        """Return the header, or `None` if there is no journal. Raise `UnsupportedFormatError` for another format."""
+
+    def read_mark(self) -> MoveRow | None:
+        """Return the state of the last move, if any. The journal may have format 7."""
 
     def read(self) -> AbstractContextManager[Source]:
         """Provide a reader."""
 
-    def receive(self, header: Header, mark: MoveRow) -> Target:
-        """Create the target of a move, or resume an incomplete copy of the same journal. Lock out other copiers."""
+    def receive(self, header: Header, mark: MoveRow, *, earlier: MoveRow | None) -> Target:
+        """Create the target of a move, or resume an incomplete copy of the same journal. Lock out other copiers.
+
+        Raise unless the target's mark is still `earlier`, so that a revoked token cannot return.
+        """
 
     def verify(self) -> Iterator[Finding]:
         """Check the whole journal."""
@@ -69,7 +93,13 @@ class Endpoint(Protocol):
         """Prevent all further writes. Raise `JournalBusyError` if the journal is in use."""
 
     def activate(self, mark: MoveRow) -> None:
-        """Mark the finished copy as complete, so that it can be opened."""
+        """Mark the finished copy as complete, so that it can be opened. Raise if its token was revoked."""
+
+    def revoke(self, mark: MoveRow, revoked: MoveRow) -> None:
+        """Replace the mark of an incomplete copy. Raise unless it is `mark`. The journal may have format 7."""
+
+    def unseal(self, seal: MoveRow) -> None:
+        """Allow writes again. Raise unless the mark is `seal`. The journal may have format 7."""
 
     def close(self) -> None:
         """Release files and connections."""
@@ -103,33 +133,91 @@ def _copy_log(source: Source, target: Target, on_progress: Callable[[int], None]
 
 def move(source: Endpoint, destination: Endpoint, progress: Progress) -> int:
     """Move a journal, or resume doing so. Return the last position that was moved."""
-    (header, seal), (_, earlier) = source.inspect(), destination.inspect()
-    if header is None:
-        raise FileNotFoundError(errno.ENOENT, "no journal found", source.location)
-    if source.location == destination.location:
-        raise occupied(destination.location)
+    header = _read_headers(source, destination)
+    seal, earlier = source.read_mark(), destination.read_mark()
+    if seal and earlier and earlier.token == _successor(seal.token):  # An earlier move was killed while it was undone.
+        _undo(source, destination)
+        seal = source.read_mark()
+
     if seal and earlier and seal.state == "sealed" and seal.token == earlier.token:
         if earlier.state != "incoming":
             with source.read() as reader:
                 return reader.head()
-        token, target = seal.token, destination.receive(header, earlier)
+        token, target = seal.token, destination.receive(header, earlier, earlier=earlier)
     else:
         check_usable(source.location, seal)
         token = earlier.token if earlier and earlier.peer == source.location else os.urandom(16).hex()
-        target = destination.receive(header, MoveRow("incoming", token, source.location))
+        target = destination.receive(header, MoveRow("incoming", token, source.location), earlier=earlier)
         with progress("verifying the source", None):
-            _require_valid(source)
+            for finding in source.verify():
+                raise CorruptRecordError(finding.position, f"{source.location}: {finding.table}: {finding.problem}")
         with source.read() as reader, progress("copying", count_records(reader, reader.head())) as on_progress:
             _copy_log(reader, target, on_progress)
         source.seal(MoveRow("sealed", token, destination.location))
-    with source.read() as reader:
-        head = reader.head()
-        with progress("copying changes", count_records(reader, head)) as on_progress:
-            copy(reader, target, on_progress)
-    with progress("verifying the copy", None):
-        _require_valid(destination)
-    destination.activate(MoveRow("active", token, source.location))
+
+    try:
+        with source.read() as reader:
+            head = reader.head()
+            with progress("copying changes", count_records(reader, head)) as on_progress:
+                copy(reader, target, on_progress)
+        with progress("verifying the copy", None):
+            _check_copy(destination)
+        destination.activate(MoveRow("active", token, source.location))
+    except Exception:
+        # If either location does not respond, the source stays sealed, and the next move resumes this one.
+        with contextlib.suppress(JournalError, OSError):
+            _undo(source, destination)
+        raise
     return head
+
+
+def _read_headers(source: Endpoint, destination: Endpoint) -> Header:
+    """Check that a move can use both locations, and return the header of the source."""
+    try:
+        header = source.read_header()
+    except UnsupportedFormatError as error:
+        if error.found == OLDEST_FORMAT_VERSION:
+            # A source that version 0.7 has sealed cannot be migrated, and that version may be unable to finish the move.
+            _undo(source, destination)
+        raise
+    if header is None:
+        raise FileNotFoundError(errno.ENOENT, "no journal found", source.location)
+    if source.location == destination.location:
+        raise occupied(destination.location)
+    try:
+        destination.read_header()
+    except UnsupportedFormatError as error:
+        if error.found == OLDEST_FORMAT_VERSION:  # The error advises a migration, which refuses an incomplete copy.
+            raise occupied(destination.location) from None
+        raise
+    return header
+
+
+def _undo(source: Endpoint, destination: Endpoint) -> None:
+    """Unseal the source, if it was sealed for a copy that is still incomplete."""
+    seal = source.read_mark()
+    if seal is None or seal.state != "sealed":
+        return
+    mark = destination.read_mark()
+    if mark is None or mark.state != "incoming":
+        return
+    token = _successor(seal.token)
+    if mark.token in (seal.token, token):
+        destination.revoke(mark, replace(mark, token=token))  # Repeating this makes sure that it is durable.
+        source.unseal(seal)
+
+
+def _successor(token: str) -> str:
+    """Return the token that replaces a revoked one. Because it is derived, it also shows which one was revoked."""
+    return digest(token.encode()).hex()
+
+
+def _check_copy(destination: Endpoint) -> None:
+    for finding in destination.verify():
+        if finding != INCOMPLETE:
+            problem = f"{destination.location}: {finding.table}: {finding.problem}"
+            advice = "run the move again, or choose another target if the source opens"
+            raise CorruptRecordError(finding.position, problem, advice=advice)
 
 
 def check_usable(location: str, mark: MoveRow | None) -> None:
@@ -149,8 +237,3 @@ def check_complete(location: str, mark: MoveRow | None) -> None:
 def occupied(location: str) -> FileExistsError:
     """Return the error for a target that cannot be overwritten."""
     return FileExistsError(errno.EEXIST, "the target contains a journal; choose a new directory or schema", location)
-
-
-def _require_valid(endpoint: Endpoint) -> None:
-    for finding in endpoint.verify():
-        raise CorruptRecordError(finding.position, f"{endpoint.location}: {finding.table}: {finding.problem}")

@@ -10,6 +10,7 @@ from typing import Any
 
 import lmdb
 
+from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import STEPS, Decision, Pending, SpaceClass, Write
@@ -20,7 +21,8 @@ OpenStore = Callable[..., LmdbStore]
 
 def step(name: str, size: int = 1, space_class: SpaceClass = SpaceClass.NEW_WORK) -> Write:
     """Return a write that appends one record, unless its name exists."""
-    return Write({STEPS + name.encode(): 0}, [StepRecord(name.encode(), 0, b"1" * size)], space_class=space_class)
+    key = encode_key(name)
+    return Write({STEPS + key: 0}, [StepRecord(key, 0, b"1" * size)], space_class=space_class)
 
 
 def commit(store: LmdbStore, *requests: Write | Decision, timeout: float = TIMEOUT_SECONDS) -> list[type]:

@@ -20,7 +20,7 @@ from journal._storage.lmdb import migration, pages, paths, verify
 from journal._storage.lmdb.environment import open_private
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.reader import Snapshot
-from journal._storage.transfer import MOVE_KEY, check_complete
+from journal._storage.transfer import check_complete
 from journal._support import files, locks, system
 from journal.errors import CorruptRecordError, JournalBusyError
 
@@ -80,8 +80,8 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
         raise CorruptRecordError(None, f"a page of the data file is invalid ({finding.problem})")
     with open_private(path) as copy:
         copy.write(migration.upgrade, source)
+        check_complete(source, copy.run(_store.read_value, _store.MOVE_KEY, MoveRow))
         verify.require_valid(copy.run)
-        check_complete(source, copy.run(_store.read_value, MOVE_KEY, MoveRow))
         head = copy.run(_mark_restored, at, write=True)
     files.flush(path)
     return head
@@ -90,7 +90,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
 def _mark_restored(snapshot: Snapshot, at: int) -> int:
     for row in _store.scan_all(snapshot, OWNERS):
         snapshot.txn.delete(row.key)  # the owners of the original never write to the copy
-    snapshot.txn.delete(MOVE_KEY)
+    snapshot.txn.delete(_store.MOVE_KEY)
     head = snapshot.head()
     snapshot.put(
         _store.RESTORED_KEY,

@@ -76,7 +76,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
     """Copy the valid data rows and the log, and derive the index rows. Corrupt data rows are dropped."""
     for table in sorted([*_store.DATA_TABLES, lmdb_format.OWNERS]):
         for rows in verify.row_pages(old.run, table, _store.prefix_end(table)):
-            valid = [(key, value) for key, value in rows if value and verify.is_decodable(key, value)]
+            valid = [(key, value) for key, value in rows if value and not verify.data_row_problem(key, value)]
             new.run(append_rows, valid, write=True)
             if table == _store.META and len(valid) < len(rows):
                 # The corrupt row may have marked a restored journal, so assume that it did.

@@ -3,29 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final
-
-import msgspec
+from typing import Any
 
 from journal import _store
 from journal._format import records
 from journal._storage.lmdb import format as lmdb_format
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
+from journal._storage.verify import PAGE_ROWS, LogItem, Verifier, row_problem
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
 Read = Callable[..., Any]
 """Calls `function(snapshot, *arguments)`, like `Environment.run`."""
-
-_ROW_TYPES: Final = {
-    _store.RESTORED_KEY: records.RestoredRow,
-    _store.LOST: records.LostRow,
-    _store.CURSORS: records.CursorRow,
-    _store.CURSOR_ACTIONS: records.ActionRow,
-    _store.SNAPSHOTS: records.SnapshotRow,
-    _store.DELETIONS: records.DeletionRow,
-}
 
 
 def check_snapshot(snapshot: Snapshot) -> Iterator[Finding]:
@@ -70,8 +59,8 @@ class _Verifier(Verifier):
                 if table in _store.INDEX_TABLES:
                     yield from self._check_index_rows(rows)
                 elif table in _store.DATA_TABLES:
-                    invalid = [key for key, value in rows if value and not is_decodable(key, value)]
-                    yield from [Finding(name, None, "a row cannot be decoded") for _ in invalid]
+                    problems = [data_row_problem(key, value) for key, value in rows if value]
+                    yield from [Finding(name, None, problem) for problem in problems if problem]
                 elif table == lmdb_format.RANGES:
                     self._subtract_ranges(rows)
             if not is_log:  # The log is the last table.
@@ -109,14 +98,11 @@ def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
     return None if isinstance(record, str) else record
 
 
-def is_decodable(key: bytes, value: bytes) -> bool:
-    """Return false if a data row's content does not match the type that its readers expect."""
-    try:
-        if kind := _ROW_TYPES.get(key) or _ROW_TYPES.get(key[:1]) or _ROW_TYPES.get(key[: len(_store.LOST)]):
-            msgspec.msgpack.decode(value[lmdb_format.CONTENT], type=kind)
-    except lmdb_format.DECODE_ERRORS:
-        return False
-    return True
+def data_row_problem(key: bytes, value: bytes) -> str | None:
+    """Return the problem of a data row that has a valid checksum, if any."""
+    if key == lmdb_format.HEADER_KEY:  # It has no position, and `decode_header` checks it.
+        return None
+    return row_problem(_store.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
 
 
 def journal_id(snapshot: Snapshot) -> str:

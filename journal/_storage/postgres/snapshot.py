@@ -8,13 +8,16 @@ from typing import Any
 
 import msgspec
 
+from journal._format.records import OperationRecord
+from journal._storage.lmdb import format as lmdb_format
 from journal._storage.postgres.binary import pack_bigint, to_array
 from journal._storage.postgres.client import LOCAL_SETTINGS, Connection
 from journal._storage.postgres.format import from_hex, log_columns, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader, encode_query
 from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, Witness, decode_reply
-from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
-from journal._store import INDEX_TABLES, KeyRange, Row, pack_u64, scan_all
+from journal._storage.verify import PAGE_ROWS, LogItem, Verifier, record_problem, row_problem
+from journal._store import DATA_TABLES, INDEX_TABLES, STREAMS, KeyRange, Row, pack_u64, scan_all
+from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Finding
 
 
@@ -56,8 +59,8 @@ def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
 
 
 def _log_item(row: Row, columns: Any) -> LogItem:
-    if row.problem is not None:
-        return row.position, row.problem, b"", b""
+    if problem := row.problem or record_problem(row.position, row.record):
+        return row.position, problem, b"", b""
     body, link = (from_hex(columns[name]) for name in ("body", "digest"))
     expected = log_columns(row.record, body) | {
         "sequence": getattr(row.record, "sequence", None) if columns["stream"] else None
@@ -81,9 +84,35 @@ class SnapshotVerifier(Verifier):
         found = {key: pack_u64(position) + (value or b"") for key, position, value, *_ in rows}
         return [found.get(key, b"") for key in keys]
 
+    def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
+        for position, record, _, link in page:
+            if type(record) is OperationRecord and not _reads_back_from_lmdb(position, record, link):
+                yield Finding("log", position, "its stream, payload or metadata is malformed")
+        yield from super().check_page(page)
+
     def check_rows(self) -> Iterable[Finding]:
-        for table in INDEX_TABLES:
-            self.balance -= sum(
-                hash(row.key + pack_u64(row.position) + row.value) for row in scan_all(self._snapshot, table)
-            )
-        return ()
+        for table, name in DATA_TABLES.items():
+            for row in scan_all(self._snapshot, table):
+                if problem := row.problem or row_problem(row):
+                    yield Finding(name, None, problem)
+        for table, name in INDEX_TABLES.items():
+            for row in scan_all(self._snapshot, table):
+                # A corrupt record has been reported with the log, and a missing one upsets the balance.
+                has_value = row.record is None and row.problem is None
+                if has_value != (table == STREAMS):
+                    yield Finding(name, None, "a row cannot be decoded")
+                elif problem := row_problem(row):
+                    yield Finding(name, None, problem)
+                else:
+                    self.balance -= hash(row.key + pack_u64(row.position) + row.value)
+
+
+def _reads_back_from_lmdb(position: int, record: OperationRecord, link: bytes) -> bool:
+    """Return whether a backup would preserve an event. LMDB stores it as JSON, which any bytes in a field can break."""
+    if len(record.stream.encode()) > STREAM_BYTES_MAX:
+        return False
+    value = lmdb_format.with_checksum(b"", lmdb_format.encode_body(position, record) + link)
+    try:
+        return bool(lmdb_format.decode_value(value) == record)
+    except RecursionError:
+        return False

@@ -6,18 +6,23 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import journal
-from journal._format.records import PrunedRecord
+from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
+from journal._storage import transfer
 from journal._storage.lmdb import endpoint
-from journal._store import Pending, Write, identity_key
+from journal._store import IDENTITIES, Pending, Write, digest, identity_key
 from tests.support.cli import fill, run
+from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -25,12 +30,23 @@ pytestmark = pytest.mark.postgres
 COUNT = journal.Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int, snapshot_every=1)
 
 
-@pytest.fixture(params=["to-postgres", "to-lmdb"])
-def new_pair(request: pytest.FixtureRequest, tmp_path: Path, new_postgres_url: Any) -> Callable[[], list[str]]:
+DIRECTIONS = ["lmdb-to-postgres", "postgres-to-lmdb", "lmdb-to-lmdb", "postgres-to-postgres"]
+in_every_direction = pytest.mark.parametrize("new_locations", DIRECTIONS, indirect=True)
+
+
+@pytest.fixture(params=DIRECTIONS[:2])
+def new_locations(request: pytest.FixtureRequest, tmp_path: Path, new_postgres_url: Any) -> Callable[[], list[str]]:
+    """Return a function that returns two unused locations."""
+    stores = request.param.split("-to-")
+    return lambda: [str(tmp_path / os.urandom(4).hex()) if store == "lmdb" else new_postgres_url() for store in stores]
+
+
+@pytest.fixture
+def new_pair(new_locations: Callable[[], list[str]]) -> Callable[[], list[str]]:
     """Return a function that returns a filled source and a missing target."""
 
     def new() -> list[str]:
-        pair = [str(tmp_path / os.urandom(4).hex()), new_postgres_url()][:: 1 if request.param == "to-postgres" else -1]
+        pair = new_locations()
         with journal.open(pair[0], state=COUNT) as j:
             fill(j)
             j.save_cursor("mailer", 1)
@@ -54,8 +70,16 @@ def is_writable(location: str, journal_id: str) -> bool:
     return False
 
 
-def move_until_killed(source: str, target: str, writes: int) -> bool:
-    """Move in a process that is killed before its next write to either store. Return whether that happened."""
+def losing_rows() -> contextlib.AbstractContextManager[object]:
+    """Leave an index out of each copy, which then fails its check."""
+    return mock.patch.object(transfer, "TABLES", [table for table in transfer.TABLES if table != IDENTITIES])
+
+
+def move_until_killed(source: str, target: str, writes: int, first_step: str | None = None) -> bool:
+    """Move in a process that is killed before its next write to either store. Return whether that happened.
+
+    If `first_step` is given, the writes before that step do not count.
+    """
     from journal._storage.postgres.endpoint import PostgresEndpoint
 
     counter = itertools.count()
@@ -65,11 +89,17 @@ def move_until_killed(source: str, target: str, writes: int) -> bool:
             os.kill(os.getpid(), signal.SIGKILL) if next(counter) == writes else write(*args, **kwargs)
         )
 
+    def start_counting(step: str | None, _: object = None) -> Any:
+        if step == first_step:
+            for cls in (PostgresEndpoint, endpoint._Target):
+                setattr(cls, "_write", killing(cls._write))  # noqa: B010 - mypy forbids assigning a method
+        return contextlib.nullcontext(lambda _: None)
+
     if not (pid := os.fork()):
         try:
-            for cls, name in ((PostgresEndpoint, "_step"), (endpoint._Target, "_write")):
-                setattr(cls, name, killing(getattr(cls, name)))
-            move(source, target)
+            start_counting(None)
+            with contextlib.suppress(journal.errors.CorruptRecordError):
+                move(source, target, start_counting)
             os._exit(0)
         finally:
             os._exit(1)
@@ -78,6 +108,7 @@ def move_until_killed(source: str, target: str, writes: int) -> bool:
     return bool(status)
 
 
+@in_every_direction
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_move_killed_before_each_write_resumes_and_never_leaves_two_writable_journals(new_pair: Any) -> None:
     states = []
@@ -91,6 +122,120 @@ def test_move_killed_before_each_write_resumes_and_never_leaves_two_writable_jou
         if not was_killed:
             break
     assert [state for state, _ in itertools.groupby(states)] == [(True, False), (False, False), (False, True)]
+
+
+@in_every_direction
+def test_copy_that_fails_its_check_leaves_the_source_in_use(new_pair: Any) -> None:
+    source, target = new_pair()
+
+    with losing_rows(), pytest.raises(journal.errors.CorruptRecordError, match=r"indexes.*; run the move again"):
+        move(source, target)
+
+    with pytest.raises(journal.errors.JournalUnavailableError, match="incomplete copy"):
+        journal.open(target)
+    with journal.open(source, state=COUNT) as j:
+        j.append("orders", {}, op_id="after-the-failure")
+    expected = contents(source)
+    assert move(source, target) == 11
+    assert contents(target) == expected
+
+
+@in_every_direction
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_failed_move_that_is_killed_while_it_is_undone_resumes(new_pair: Any) -> None:
+    states = []
+    for writes in itertools.count():
+        source, target = new_pair()
+        expected = contents(source)
+        with losing_rows():
+            was_killed = move_until_killed(source, target, writes, "verifying the copy")
+        states.append((is_writable(source, expected[0]), is_writable(target, expected[0])))
+        assert move(source, target) == 10
+        assert contents(target) == expected
+        assert not is_writable(source, expected[0])
+        if not was_killed:
+            break
+    assert states == [(False, False), (False, False), (True, False)]
+
+
+def test_move_cannot_activate_a_copy_whose_source_another_move_has_unsealed(new_postgres_url: Any) -> None:
+    has_copied, may_activate = threading.Event(), threading.Event()
+    seconds = []
+
+    def start_second(step: str, _: object) -> Any:
+        if step == "copying changes":
+            seconds.append(pool.submit(move, source, target, pause_second))
+            has_copied.wait()
+        return contextlib.nullcontext(lambda _: None)
+
+    def pause_second(step: str, _: object) -> Any:
+        if step == "verifying the copy":
+            has_copied.set()
+            may_activate.wait()
+        return contextlib.nullcontext(lambda _: None)
+
+    source, target = new_postgres_url(), new_postgres_url()
+    with journal.open(source) as j:
+        fill(j)
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        stack.callback(may_activate.set)
+        with pytest.raises(journal.errors.JournalBusyError, match="taken over"):
+            move(source, target, start_second)
+
+    assert isinstance(seconds[0].exception(), journal.errors.JournalBusyError)
+    assert (is_writable(source, j.journal_id), is_writable(target, j.journal_id)) == (True, False)
+
+
+@pytest.mark.parametrize("new_locations", ["postgres-to-postgres"], indirect=True)
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_move_does_not_resume_one_that_has_been_undone_since_it_looked(new_pair: Any) -> None:
+    from journal._storage.postgres.endpoint import PostgresEndpoint
+
+    def receive_after_another_move(*args: Any, **kwargs: Any) -> Any:
+        patch.stop()
+        with losing_rows(), pytest.raises(journal.errors.CorruptRecordError):
+            move(source, target)
+        return PostgresEndpoint.receive(*args, **kwargs)
+
+    source, target = new_pair()
+    journal_id = contents(source)[0]
+    assert move_until_killed(source, target, 0, "copying changes")
+    patch = mock.patch.object(PostgresEndpoint, "receive", receive_after_another_move)
+    patch.start()
+
+    with pytest.raises(journal.errors.JournalBusyError, match="another move"):
+        move(source, target)
+
+    assert (is_writable(source, journal_id), is_writable(target, journal_id)) == (True, False)
+
+
+@in_every_direction
+@pytest.mark.needs("git history")
+def test_move_that_version_0_7_left_half_done_is_undone(new_locations: Any, old_version: OtherVersion) -> None:
+    (source, target), (_, new_target) = new_locations(), new_locations()
+    write_old_journal(old_version, source)
+    old_version.run("from contextlib import nullcontext; from journal._runtime.locations import move")
+    old_version.run("def progress(step, _): return 1 / 0 if step == 'verifying the copy' else nullcontext(int)")
+    with pytest.raises(OtherVersionError, match="ZeroDivisionError"):
+        old_version.run(f"move(location, {target!r}, progress)")
+
+    with pytest.raises(journal.errors.UnsupportedFormatError, match="journal store migrate"):
+        move(source, target)
+
+    with pytest.raises(OtherVersionError, match="incomplete copy"):
+        old_version.run(f"journal.open({target!r})")
+    old_version.run("with journal.open(location) as j: j.append('orders', 'pen', op_id='2')")
+    migrate(source)
+    with pytest.raises(FileExistsError, match="choose a new directory or schema"):
+        move(source, target)
+    assert move(source, new_target) == 2
+
+
+def test_incomplete_copy_does_not_verify(new_pair: Any) -> None:
+    source, target = new_pair()
+    with in_use(source), pytest.raises(journal.errors.JournalBusyError):
+        move(source, target)
+    assert any("incomplete copy" in finding.problem for finding in journal.verify(target))
 
 
 def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) -> None:
@@ -198,6 +343,50 @@ def test_corrupt_source_is_not_sealed(postgres_url: str, tmp_path: Path) -> None
     with pytest.raises(journal.errors.CorruptRecordError):
         move(postgres_url, tmp_path)
     assert is_writable(postgres_url, j.journal_id)
+
+
+@pytest.mark.parametrize(
+    "damage, table",
+    [
+        (r"UPDATE map SET value = '\xc1' WHERE key = '\x02'::bytea || 'mailer'", "cursors"),
+        (r"UPDATE map SET value = NULL WHERE key = '\x02'::bytea || 'mailer'", "cursors"),
+        (r"UPDATE map SET position = -1 WHERE key = '\x02'::bytea || 'mailer'", "cursors"),
+        (r"INSERT INTO map VALUES (0, '\x01'::bytea || repeat('k', 511)::bytea, '')", "meta"),
+        (r"UPDATE map SET value = '' WHERE key >= '\x70'", "open"),
+        (r"UPDATE map SET position = -1 WHERE key >= '\x70'", "open"),
+    ],
+    ids=["undecodable", "no-value", "negative-position", "long-key", "index-with-value", "negative-index"],
+)
+def test_verify_reports_a_row_that_cannot_be_copied(postgres_url: str, damage: str, table: str) -> None:
+    with journal.open(postgres_url) as j:
+        fill(j)
+        j.save_cursor("mailer", 1)
+    sql(postgres_url, damage)
+    assert [finding.table for finding in journal.verify(postgres_url)] == [table]
+
+
+def event(stream: str = "s", payload: bytes = b"1", metadata: bytes = b"", at: int = 1) -> OperationRecord:
+    return OperationRecord(stream, 1, "1", "", at, digest(payload + metadata), payload, metadata=metadata)
+
+
+@pytest.mark.parametrize(
+    "store, record",
+    [
+        ("postgres", event(payload=b"{")),
+        ("postgres", event(payload=b"[" * 100_000)),
+        ("postgres", event(metadata=b"{} ")),
+        ("postgres", event(stream="s" * 256)),
+        ("lmdb", event(at=2**63)),
+        ("lmdb", StepRecord(key=b"\xff", at=1, value=b"1")),
+    ],
+    ids=["not-json", "too-deep", "metadata", "long-stream", "time", "key"],
+)
+def test_verify_reports_a_record_that_the_other_store_cannot_hold(
+    postgres_url: str, tmp_path: Path, store: str, record: Any
+) -> None:
+    with journal.open(postgres_url if store == "postgres" else tmp_path) as j:
+        j._handle.group.commit([Pending(Write(records=[record]))])
+        assert [(finding.table, finding.position) for finding in j.verify()] == [("log", 1)]
 
 
 def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> None:

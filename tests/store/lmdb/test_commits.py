@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 import journal
+from journal._codec.keys import encode_key
 from journal._storage.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
@@ -82,7 +83,7 @@ def test_failed_meta_write_on_a_full_disk_leaves_the_store_usable(
 
 def test_rejection_based_on_an_uncommitted_write_is_discarded(open_store: OpenStore) -> None:
     def decide(snapshot: Any, _: Any) -> Write:
-        if snapshot.get([STEPS + b"a"])[0]:
+        if snapshot.get([STEPS + encode_key("a")])[0]:
             raise Boom
         return step("b")
 
@@ -185,7 +186,7 @@ def test_busy_readers_do_not_starve_aborts_or_map_growth(store: LmdbStore) -> No
 
     def read() -> None:
         while not done.is_set():
-            assert store.peek(STEPS + b"a")
+            assert store.peek(STEPS + encode_key("a"))
 
     readers = [BackgroundCall(read) for _ in range(4)]
     try:

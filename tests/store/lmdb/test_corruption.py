@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import journal
+from journal._codec.keys import encode_key
 from journal._storage.lmdb import (
     environment,
     pages,
@@ -226,7 +227,7 @@ def test_misleading_branch_key_is_found_and_hides_no_row(path: Path, open_store:
     file.write_bytes(content)
     assert pages.check_pages(str(file))
     store = open_store()
-    assert all(store.get([STEPS + name.encode() for name in names]))
+    assert all(store.get([STEPS + encode_key(name) for name in names]))
 
 
 @pytest.mark.slow

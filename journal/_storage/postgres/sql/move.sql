@@ -2,7 +2,7 @@
 
 CREATE TYPE :schema.move_step AS (
     name text, transfer_id text, mark bytea, journal_id text, created_at bigint, failover text, fsync text,
-    owners bigint[], after bigint, through bigint, records :schema.log[], puts :schema.map[]
+    owners bigint[], after bigint, through bigint, records :schema.log[], puts :schema.map[], earlier bytea
 );
 
 CREATE FUNCTION :schema.hash_log_v6(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
@@ -60,6 +60,11 @@ BEGIN
         UPDATE :schema.header
         SET (transfer_id, object_ids, system_id, timeline) = (NULL, h.object_ids, h.system_id, h.timeline);
     END CASE;
+    -- A token that was revoked must neither return nor activate the copy, because its source may be in use again.
+    IF s.name IN ('receive', 'activate') AND s.earlier IS DISTINCT FROM (SELECT value FROM :schema.map WHERE key = move_key)
+    THEN
+        RAISE 'another move has changed it' USING ERRCODE = 'JR011';
+    END IF;
     INSERT INTO :schema.map SELECT 0, move_key, s.mark WHERE s.mark IS NOT NULL
     ON CONFLICT (key) DO UPDATE SET value = excluded.value;
 END $$;
