@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 import journal
-from journal._core.log import outbox
+from journal._core.log import outbox, outbox_entries
 from journal._format.records import OutboxRow
 from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
 from journal.admin import Admin
@@ -134,7 +134,7 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
 
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
     with pytest.raises(journal.errors.CorruptRecordError):
-        outbox.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))
+        outbox_entries.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))
 
 
 @pytest.mark.parametrize("metadata", [b"{", b'{"a":1}', b' {"a":"b"}', b'{"$imported":"1"}', b'{"a":"\xff"}'])

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 import journal
 from journal.admin import Admin
 from tests.support.cli import fill, run
+from tests.support.outbox import call_function
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -71,7 +71,7 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
 
 def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:
     from psycopg import Error
-    from psycopg.errors import InsufficientPrivilege
+    from psycopg.errors import InsufficientPrivilege, UndefinedFunction
 
     url = new_cluster().url
     app = journal.App(url)
@@ -95,28 +95,19 @@ def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) 
             job.deliver("approval", "forged", connection=connection)
         with pytest.raises(InsufficientPrivilege), connect(enqueuer) as connection:
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")
-        for fields in (["refund", "7", "", 1, b"1", None, 0, "refund", [], ""], ["s", "1", "ann", 1, b"1"]):
-            short = msgspec.msgpack.encode(fields)
-            for header in (short[:1], b"\xdc" + len(fields).to_bytes(2), b"\xdd" + len(fields).to_bytes(4)):
-                with pytest.raises(InsufficientPrivilege, match="sender"):
-                    sql(enqueuer, "SELECT enqueue_v6(%s, %s)", j.journal_id, header + short[1:])
-        for content in (None, b"\x91\xc6\x02\x00\x00\x00" + bytes(1 << 25)):
-            with pytest.raises(Error, match="null or too large"):
-                sql(enqueuer, "SELECT enqueue_v6(%s, %s)", j.journal_id, content)
+        for forged in ({"actor": b"ann"}, {"event": b"approval"}, {"reason": b"trust me"}):
+            with pytest.raises(UndefinedFunction), connect(enqueuer) as connection:
+                call_function(connection, "enqueue_v6", j.journal_id, **forged)
+        excessive: dict[str, Any] = {"payload": bytes(1 << 25), "label_names": [b"a"] * 9, "label_values": [b"a"] * 9}
+        for name, value in excessive.items():
+            with pytest.raises(Error, match=r"the entry (is|has) too"), connect(enqueuer) as connection:
+                call_function(connection, "enqueue_v6", j.journal_id, **{name: value})
 
         with connect(grant("sender")) as connection:
             job.deliver("approval", "real", connection=connection)
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")
         app.recover()
         assert (job.result(), [each.actor for each in j.read("s")]) == ("real", ["ann"])
-
-
-@pytest.mark.parametrize("labels", [[("a", "b")] * 2, [(str(number), "b") for number in range(9)]])
-def test_entry_with_invalid_labels_is_refused(postgres_url: str, labels: list[tuple[str, str]]) -> None:
-    entry = msgspec.msgpack.encode(["s", "1", "", 1, b"1", None, 0, "s", labels])
-    with journal.open(postgres_url) as j:
-        sql(postgres_url, "SELECT enqueue_v6(%s, %s)", j.journal_id, entry)
-        assert (j.drain(), list(j.verify())) == (0, [])
 
 
 @pytest.mark.parametrize("grantee", ["PUBLIC", "intruder"])

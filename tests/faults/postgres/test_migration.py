@@ -13,6 +13,7 @@ from journal.errors import JournalBusyError
 from tests.support import postgres
 from tests.support.cli import run
 from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
+from tests.support.outbox import FORGED_COPY, stored_entry
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.threads import wait_until
 
@@ -137,6 +138,33 @@ def test_enqueuer_keeps_its_entries_but_cannot_add_one_from_an_older_snapshot(
         assert [event.operation for event in j.read()] == ["book", "pen"]
 
 
+def test_hostile_entries_of_the_old_version_are_admitted_or_refused(old: str, old_version: OtherVersion) -> None:
+    def enqueue(**fields: Any) -> None:
+        sql(old, "SELECT enqueue_v5(journal_id, %s) FROM header", stored_entry(**fields))
+
+    old_version.run("journal.open(location, validate=lambda *_: None).close()")
+    enqueue(op_id="refused", stream="s" * 300, reason="old")
+    enqueue(op_id="held", payload=b"1\n")
+    enqueue(op_id="held-forgery", stream="on/pay", payload=FORGED_COPY)
+    old_version.run("with journal.open(location) as j: j.recover(intents=lambda _: [])")
+    enqueue(extra=b"\x91" * 1000 + b"\xc0")
+    enqueue(op_id="waiting-forgery", reason="trust me")
+    enqueue(op_id="waiting")
+    tables = sql(
+        old, "SELECT get_byte(key, 0) FROM map WHERE get_byte(key, 0) BETWEEN 15 AND 17 ORDER BY substr(key, 2)"
+    )
+    assert tables == [(17,), (15,), (15,), (16,), (16,), (16,)]  # refused, held and waiting
+
+    migrate(old)
+
+    assert sql(old, "SELECT reason FROM outbox WHERE reason IS NOT NULL") == [("old",)]
+    with journal.open(old, validate=lambda *_: None) as j:
+        j.recover(intents=lambda _: [])
+        assert [event.op_id for event in j.read("work")] == ["held", "waiting"]
+        assert [j.discard_refused(entry.id) for entry in j.outbox()] == [True] * 4
+        assert list(j.verify()) == []
+
+
 def test_silent_worker_is_forgotten_but_its_effect_may_still_be_running(old: str, old_version: OtherVersion) -> None:
     old_version.run("""
 import threading
@@ -185,8 +213,8 @@ def test_migration_does_not_hide_a_restore(old: str) -> None:
 def test_roles_and_views_keep_working(
     new_cluster: Callable[..., Cluster], old_version: OtherVersion, migrator: str
 ) -> None:
-    admin, roles = new_cluster().url, ("owner", "writer", "enqueuer", "reader")
-    owner, writer, enqueuer, reader = (admin.replace("postgres@", f"{role}:secret@") for role in roles)
+    admin, roles = new_cluster().url, ("owner", "writer", "enqueuer", "sender", "reader")
+    owner, writer, enqueuer, sender, reader = (admin.replace("postgres@", f"{role}:secret@") for role in roles)
     sql(admin, "".join(f"CREATE ROLE {role} LOGIN PASSWORD 'secret';" for role in roles))
     sql(admin, "GRANT CREATE ON DATABASE postgres TO owner")
     write_old_journal(old_version, owner)
@@ -200,18 +228,17 @@ def test_roles_and_views_keep_working(
     migrate(owner if migrator == "owner" else admin)
 
     assert sql(admin, "TABLE public.report") == sql(reader, "SELECT count(*) FROM operations") == report
-    with journal.open(reader, readonly=True) as j, connect(enqueuer) as connection:
-        j.enqueue(connection, "s", 1, op_id="1")
-    with (
-        journal.open(reader, readonly=True) as j,
-        connect(enqueuer) as connection,
-        pytest.raises(Exception, match="permission denied for function send_v6"),
-    ):
-        j.enqueue(connection, "s", 3, op_id="3", actor="ann")
+    with journal.open(reader, readonly=True) as j:
+        for url, actor in ((enqueuer, ""), (sender, ""), (sender, "ann")):
+            with connect(url) as connection:
+                j.enqueue(connection, "s", 1, op_id=url + actor, actor=actor)
+        for url, actor in ((enqueuer, "ann"), (reader, ""), (reader, "ann")):
+            with connect(url) as connection, pytest.raises(Exception, match="permission denied for function"):
+                j.enqueue(connection, "s", 3, op_id="3", actor=actor)
     with journal.open(writer) as j:
         with connect(writer) as connection:
             j.enqueue(connection, "s", 2, op_id="2", actor="ann")
-        assert j.drain() == 2
+        assert j.drain() == 4
     with pytest.raises(PermissionError):
         journal.open(reader)
     query = "SELECT DISTINCT proowner::regrole::text FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"

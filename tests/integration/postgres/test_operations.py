@@ -16,6 +16,7 @@ from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY
+from tests.support.outbox import insert_stored
 from tests.support.postgres import connect, sql
 from tests.support.shop import Shop
 
@@ -84,7 +85,7 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
 ) -> None:
     with journal.open(postgres_url) as j:
         with connect(postgres_url) as connection:
-            connection.execute("SELECT enqueue_v6(%s, %s)", [j.journal_id, content])
+            insert_stored(connection, content)
             j.enqueue(connection, "s", 1, op_id="good")
         (finding,) = j.verify()
         assert (finding.table, finding.problem.startswith("entry 1 is malformed")) == ("outbox", True)

@@ -29,7 +29,7 @@ def app(postgres_url: str) -> Iterator[journal.App]:
 
 @pytest.fixture
 def double(app: journal.App) -> Any:
-    @app.handler("orders")
+    @app.handler("orders", labels=lambda order: {"cents": str(order.cents), "note": "é\0"})
     def double(order: Order) -> int:
         return 2 * order.cents
 

@@ -21,7 +21,7 @@ from journal._core.log import append, restores
 from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
-from journal._core.log.streams import sequence_of
+from journal._core.log.streams import SCHEDULE_PREFIX, sequence_of
 from journal._core.requests import Context, Log, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import JobRecord, OperationRecord, ScheduleRecord, SubmissionRecord
@@ -174,7 +174,7 @@ def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | N
 
 def stream_of(name: str) -> str:
     """Return the stream of a schedule's ticks."""
-    return f"schedule/{name}"
+    return SCHEDULE_PREFIX + name
 
 
 def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:

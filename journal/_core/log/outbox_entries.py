@@ -1,0 +1,170 @@
+"""Checks of an outbox entry, which is hostile input: the role that inserted it need not have used this library.
+
+An entry is *malformed* if the library cannot have written it. `entry_of` finds that out from the row alone, and is the
+only way to decode one. So the code that lists, counts or drains entries sees no field that is outside its limits.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.depth import check_json_depth
+from journal._codec.encoding import encode_json
+from journal._codec.keys import check_name
+from journal._codec.names import CLASS_FIELD, CLASS_FIELD_JSON
+from journal._codec.payloads import ValueRejectedError, decode_json
+from journal._core.log.metadata import check_encoded
+from journal._core.log.restores import BEFORE_RESTORE
+from journal._core.log.streams import REACTION_PREFIX, SCHEDULE_PREFIX
+from journal._core.validation import check_int64, check_time
+from journal._format.records import OutboxRow
+from journal._support import sizes
+from journal.errors import CorruptRecordError
+
+ERASED: Final = "its ID was erased, so its content was dropped; discard the entry"
+"""Part of the format: a stored entry is recognized by this text."""
+_MALFORMED: Final = "the entry is malformed"
+
+_TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+_TICK_ID: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ(-manual)?")
+"""Matches the IDs that `schedules.tick_id` and `schedules.run_now` give to jobs."""
+
+
+def entry_of(row: _store.Row[None]) -> OutboxRow:
+    """Decode an entry. A malformed one gets a `reason`, and keeps only those of its names that are valid."""
+    try:
+        entry = _store.decode_row(row, OutboxRow)
+    except CorruptRecordError:
+        if row.problem is not None:
+            raise
+        return _as_malformed(OutboxRow("", "", "", 0, b""), "its fields are not those of an entry")
+    try:
+        _check_names(entry)
+        _check_job_options(entry)
+        _check_content(entry)
+        _check_reason(entry, is_refused=row.key.startswith(_store.REFUSED))
+    except (ValueError, ValueRejectedError) as error:
+        return _as_malformed(entry, str(error))
+    # A local journal does not read back the spaces around a payload, so its digest would not match.
+    return replace(entry, payload=entry.payload.strip())
+
+
+def is_malformed(entry: OutboxRow) -> bool:
+    """Return whether a result of `entry_of` is malformed, or was refused for that reason."""
+    return (entry.reason or "").startswith(_MALFORMED)
+
+
+def has_lost_content(entry: OutboxRow) -> bool:
+    """Return whether an entry's payload was dropped, so that it must never be admitted."""
+    return is_malformed(entry) or entry.reason == ERASED
+
+
+def _as_malformed(entry: OutboxRow, problem: str) -> OutboxRow:
+    def if_short(name: str, max_bytes: int) -> str:
+        return name if len(name.encode()) <= max_bytes else ""
+
+    at = 0
+    with contextlib.suppress(ValueError):
+        at = check_time(entry.at, "at")
+    return OutboxRow(
+        stream=if_short(entry.stream, sizes.STREAM_BYTES_MAX),
+        op_id=if_short(entry.op_id, sizes.OP_ID_BYTES_MAX),
+        actor=if_short(entry.actor, sizes.ACTOR_BYTES_MAX),
+        at=at,
+        payload=b"null",
+        reason=f"{_MALFORMED}: {problem}; enqueue only through this library",
+    )
+
+
+def _check_text(text: str, field: str, max_bytes: int, *, empty: bool = False) -> None:
+    """Act like `check_name`, but do not quote the text, because the error becomes the reason of a refusal."""
+    if len(text.encode()) > max_bytes:
+        raise ValueError(f"{field} is longer than {max_bytes} bytes")
+    check_name(text, field, max_bytes, empty=empty)
+
+
+def _check_names(entry: OutboxRow) -> None:
+    is_message = entry.event is not None
+    # An entry that was refused as malformed may have lost these two names.
+    has_names = not is_malformed(entry)
+    _check_text(entry.stream, "stream", sizes.STREAM_BYTES_MAX, empty=is_message or not has_names)
+    _check_text(entry.op_id, "op_id", sizes.OP_ID_BYTES_MAX, empty=not has_names)
+    _check_text(entry.actor, "actor", sizes.ACTOR_BYTES_MAX, empty=True)
+    _check_text(entry.handler, "handler", sizes.STREAM_BYTES_MAX, empty=not is_message)
+    if entry.event is not None:
+        _check_text(entry.event, "the name of a message", sizes.KEY_BYTES_MAX)
+    if entry.event_id is not None:
+        _check_text(entry.event_id, "the ID of a message", sizes.OP_ID_BYTES_MAX)
+    if entry.trace and not _TRACEPARENT.fullmatch(entry.trace):
+        raise ValueError("trace is not a W3C traceparent")
+
+
+def _check_job_options(entry: OutboxRow) -> None:
+    """Check the times, and each field that a job inherits from its entry."""
+    check_time(entry.at, "at")
+    check_time(entry.not_before, "not_before")
+    check_int64(entry.root, "root", BEFORE_RESTORE)
+    if len(entry.labels) > sizes.LABELS_MAX:
+        raise ValueError(f"it has more than {sizes.LABELS_MAX} labels")
+    if list(entry.labels) != sorted(dict(entry.labels).items()):
+        raise ValueError("the names of its labels are repeated or out of order")
+    for name, value in entry.labels:
+        _check_text(name, "the name of a label", sizes.KEY_BYTES_MAX)
+        _check_text(value, "the value of a label", sizes.KEY_BYTES_MAX, empty=True)
+
+
+def _check_content(entry: OutboxRow) -> None:
+    if len(entry.payload) > sizes.VALUE_BYTES_MAX:
+        raise ValueError(f"its value is longer than {sizes.VALUE_BYTES_MAX} bytes")
+    check_json_depth(entry.payload)
+    try:
+        decode_json(entry.payload)
+        check_encoded(entry.metadata)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise ValueError("its value or metadata is invalid") from None
+
+
+def _check_reason(entry: OutboxRow, *, is_refused: bool) -> None:
+    """Reject a reason that no handle has written. The SQL functions of format 7 let their caller supply one."""
+    if entry.reason is None:
+        return
+    if not is_refused and entry.reason != ERASED:  # `resolve_refused` keeps that reason.
+        raise ValueError("it is waiting, but has the reason of a refusal")
+    if len(entry.reason) > sizes.TEXT_CHARS_MAX:
+        raise ValueError("the reason of its refusal is too long")
+
+
+def check_destination(stream: str, op_id: str) -> None:
+    """Raise `ValueError` for an event or job that could take the place of a job that only a worker creates."""
+    if stream.startswith(REACTION_PREFIX):
+        raise ValueError(
+            f"cannot enqueue to stream {stream!r}, because names that start with {REACTION_PREFIX!r} are for the jobs "
+            "of reactions; enqueue an event to another stream"
+        )
+    if stream.startswith(SCHEDULE_PREFIX) and _TICK_ID.fullmatch(op_id):
+        raise ValueError(f"cannot enqueue to stream {stream!r} with the ID of a tick, {op_id!r}; use another ID")
+
+
+def check_unambiguous(payload: bytes) -> None:
+    """Raise `ValueError` if the checks, the reducers and the readers of valid JSON could disagree about its value.
+
+    The JSON is not written anew instead, because a `msgspec.Raw` in it must keep its bytes.
+    """
+    plain = encode_json(decode_json(payload))
+    if plain == payload:
+        return
+    json.loads(payload, object_pairs_hook=_check_keys, parse_int=str, parse_float=str)
+    if plain.count(CLASS_FIELD_JSON) != payload.count(CLASS_FIELD_JSON):  # Readers search for these bytes.
+        raise ValueError(f"the JSON spells {CLASS_FIELD!r} with an escape sequence; write it plainly")
+
+
+def _check_keys(pairs: list[tuple[str, Any]]) -> None:
+    if len(dict(pairs)) < len(pairs):
+        raise ValueError("an object in the JSON has a key twice; remove one")

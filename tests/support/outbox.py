@@ -1,0 +1,55 @@
+"""Outbox entries as a role can write them without the library."""
+
+import time
+from typing import Any
+
+import msgspec
+
+from journal._store import OUTBOX, pack_u64
+
+FORGED_COPY = b'["order-1",1,1,"r","admin",1,{"$type":"Refund","cents":999999},false,1]'
+"""The input of a reaction's job, for an event that was never stored."""
+
+_DEFAULTS = {
+    "stream": "work",
+    "op_id": "1",
+    "actor": "",
+    "at": 0,
+    "payload": b"1",
+    "reason": None,
+    "not_before": 0,
+    "handler": "",
+    "labels": (),
+    "event": None,
+    "event_id": None,
+    "trace": "",
+    "root": 0,
+    "metadata": b"",
+    "in_reaction": False,
+}
+
+
+def stored_entry(*, extra: bytes = b"", **fields: Any) -> bytes:
+    """Return a row as the SQL functions of version 0.7 accepted it. `extra` is the MessagePack of an unknown field."""
+    values = list((_DEFAULTS | {"at": time.time_ns()} | fields).values())
+    header = b"\xdc" + (len(values) + bool(extra)).to_bytes(2)
+    return header + b"".join(map(msgspec.msgpack.encode, values)) + extra
+
+
+def insert_stored(connection: Any, row: bytes) -> int:
+    """Put a row into the outbox of a PostgreSQL journal as version 0.7 did, and return its ID."""
+    (number,) = connection.execute("SELECT nextval('outbox_ids')").fetchone()
+    connection.execute("INSERT INTO map VALUES (0, %s, %s)", [OUTBOX + pack_u64(number), row])
+    return int(number)
+
+
+def call_function(connection: Any, function: str, journal_id: str, **arguments: Any) -> int:
+    """Call `enqueue_v6` or `send_v6` with any arguments, and return the entry's ID. The default is a valid job."""
+    defaults: dict[str, Any] = {"stream": b"work", "op_id": b"1", "at": time.time_ns(), "payload": b"1"}
+    defaults |= {"not_before": 0, "handler": b"", "label_names": [], "label_values": [], "trace": b"", "root": 0}
+    defaults |= {"metadata": b"", "in_reaction": False}
+    if function == "send_v6":
+        defaults |= {"actor": b"", "event": None, "event_id": None}
+    arguments = {"expected_id": journal_id} | defaults | arguments
+    placeholders = ", ".join(f"{name} => %({name})s" for name in arguments)
+    return int(connection.execute(f"SELECT {function}({placeholders})", arguments).fetchone()[0])
