@@ -1,0 +1,1 @@
+"""Random and hostile entries in the outbox of a PostgreSQL journal."""

@@ -1,0 +1,178 @@
+"""Fills an outbox with hostile entries, and checks what is admitted and that the operator's tools keep working."""
+
+import contextlib
+import dataclasses
+import time
+from collections import Counter
+from datetime import datetime
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from starlette.testclient import TestClient
+
+import journal
+from journal import App, Committed
+from journal._support import sizes
+from journal.admin import Admin
+from journal.ui import create_app
+from tests.faults.outbox import entries
+from tests.support import cli
+from tests.support.postgres import connect, sql
+
+_WAITING_JOBS = [f"waiting-{number}" for number in range(20)]
+_DELAY_NS_MAX = 74 * 365 * 86_400 * 10**9
+
+
+@dataclasses.dataclass
+class Refund:
+    cents: int
+
+
+@dataclasses.dataclass
+class Note:
+    pass
+
+
+def _apply(total: int, event: Refund | Note) -> int:
+    return total + event.cents if isinstance(event, Refund) else total
+
+
+class Service:
+    """An app with a reducer, `authorize`, a reaction, two handlers and a schedule."""
+
+    def __init__(self, location: str) -> None:
+        self.paid: list[tuple[str, str, int]] = []
+        self.worked: set[int] = set()
+        total = journal.Reducer(initial=int, apply=_apply, type=int, prefix="order-")
+        self.app = app = App(
+            location, operation=Refund | Note, state=total, authorize=lambda actor, *_: actor == "admin"
+        )
+
+        @app.handler(on=Refund, name="pay")
+        def pay(event: Committed[Refund]) -> None:
+            self.paid.append((event.stream, event.op_id, event.operation.cents))
+
+        @app.handler(name="work")
+        def work(number: int) -> None:
+            self.worked.add(number)
+
+        @app.handler(name="approve")
+        def approve() -> None:
+            app.wait_for("approval")
+
+        @app.schedule("0 0 1 1 *", name="yearly")
+        def yearly(at: datetime) -> None:
+            pass
+
+        self.approve = approve
+
+    def close(self) -> None:
+        self.app.close()
+
+
+def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) -> dict[str, int]:
+    """Insert `count` hostile entries and some valid ones into a new journal, run all checks, and return the counts."""
+    with contextlib.closing(Service(url)) as service:
+        j = service.app.journal
+        service.approve.submit_all([(op_id, None) for op_id in _WAITING_JOBS])
+        service.app.recover()
+        valid = _fill(url, j.journal_id, Random(seed), count)
+        _check_tools(j, url)
+        j.backup(directory / "waiting")
+
+        service.app.recover()
+        j.append("order-1", Refund(7), op_id="real", actor="admin")
+        service.app.recover()
+        refused = _refusals(j)
+        assert not valid.keys() & refused.keys(), "a valid entry was refused"
+        assert {int(each["payload"]) for each in valid.values() if each["stream"] == "work"} <= service.worked
+        _check_admitted(service)
+        _check_tools(j, url)
+        j.backup(directory / "drained")
+        assert list(journal.verify(directory / "drained")) == []
+
+    # A local copy of the waiting entries must come to the same decisions.
+    journal.restore(directory / "waiting", directory / "restored")
+    with contextlib.closing(Service(str(directory / "restored"))) as service:
+        service.app.recover()
+        assert _refusals(service.app.journal).keys() == refused.keys()
+        _check_admitted(service)
+        _check_tools(service.app.journal)
+
+    for source, target in ((url, directory / "moved"), (directory / "moved", second_url)):
+        moved = cli.run("store", "move", source, target)
+        assert moved.exit_code == 0, moved.output
+    with journal.open(second_url) as j:
+        assert _refusals(j) == refused
+        assert all(map(j.discard_refused, refused))
+        assert (j.outbox(), list(j.verify(deep=True))) == ([], [])
+
+    kinds = Counter(reason.partition(":")[0] for reason in refused.values())
+    return {"hostile": count, "valid": len(valid), "hostile and admitted": count - len(refused), **kinds}
+
+
+def _fill(url: str, journal_id: str, random: Random, count: int) -> dict[int, dict[str, Any]]:
+    """Insert the entries, and return the fields of the valid ones by ID."""
+    valid = {}
+    with connect(url) as connection:
+        for number in range(count):
+            entries.insert_hostile(connection, journal_id, random, entries.valid_fields(random, number, _WAITING_JOBS))
+            if random.random() < 0.1:
+                fields = entries.valid_fields(random, count + number, _WAITING_JOBS)
+                valid[entries.insert_valid(connection, journal_id, fields)] = fields
+    return valid
+
+
+def _refusals(j: journal.Journal) -> dict[int, str]:
+    """Return the reason of each entry by ID, after checking that none is waiting."""
+    reasons = {entry.id: entry.reason or "" for entry in j.outbox()}
+    for reason in reasons.values():
+        assert 0 < len(reason) <= sizes.TEXT_CHARS_MAX
+        assert "FORGED" not in reason
+    return reasons
+
+
+def _check_admitted(service: Service) -> None:
+    """Check that events have passed the checks, that each has one reaction, and that jobs are within their limits."""
+    j = service.app.journal
+    events = list(j.read())
+    for event in events:
+        assert event.actor == "admin"
+        assert len(event.stream.encode()) <= sizes.STREAM_BYTES_MAX
+        assert len(event.op_id.encode()) <= sizes.OP_ID_BYTES_MAX
+        assert "$imported" not in event.metadata
+    refunds = [(each.stream, each.op_id, each.operation.cents) for each in events if isinstance(each.operation, Refund)]
+    assert sorted(service.paid) == sorted(refunds)
+    assert 999_999 not in [cents for _, _, cents in refunds], "ambiguous JSON was admitted"
+    assert j.load("order-1").state == sum(cents for stream, _, cents in refunds if stream == "order-1")
+
+    admin, after = Admin(j), None
+    for job in admin.jobs(labels={"name": "<script>"}).jobs:
+        assert job.labels == {"name": "<script>"}
+    while True:
+        page = admin.jobs(after=after, limit=500)
+        for job in page.jobs:
+            assert len(job.labels) <= sizes.LABELS_MAX
+            assert all(len(text.encode()) <= sizes.KEY_BYTES_MAX for label in job.labels.items() for text in label)
+            assert (job.due_at or 0) < time.time_ns() + _DELAY_NS_MAX
+            assert not (job.handler == "yearly" and job.id.startswith("2999-01-01T00:00:00Z"))
+        if (after := page.next) is None:
+            break
+
+
+def _check_tools(j: journal.Journal, url: str | None = None) -> None:
+    """Check that each tool works. `verify` may report malformed entries, and nothing else."""
+    findings = [finding for finding in j.verify(deep=True) if finding.table != "outbox"]
+    assert not findings, findings
+    with TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
+        for page in ("/", "/jobs", "/streams", "/handlers", "/schedules"):
+            assert site.get(page).status_code == 200, page
+    if url is None:  # A command cannot open a local journal that this process has open.
+        return
+    for command in ("status", "jobs", "store outbox", "store stats"):
+        result = cli.run(*command.split(), url)
+        assert result.exit_code in (0, 1), result.output
+        assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
+    for view in ("outbox", "operations", "jobs"):
+        sql(url, f"SELECT sum(length(each::text)) FROM {view} AS each")

@@ -1,0 +1,126 @@
+"""Generates outbox entries. Each starts as a valid one, and most then get hostile values or damaged bytes."""
+
+import time
+from random import Random
+from typing import Any
+
+from journal._support.sizes import VALUE_BYTES_MAX
+from tests.support.outbox import FORGED_COPY, call_function, insert_stored, stored_entry
+
+_NUMBERS = [-(2**63), -2, -1, 0, 1, 2**31, 2**61, 2**62, 2**63 - 1]
+_TEXTS = ["", " ", "\0", "a\nb", "\x1b[2J", "<script>", "%s", "../..", "é" * 127, "é" * 128, "x" * 4096, "x" * 4097]
+_NAMES = ["work", "approve", "pay", "on/pay", "on/new", "schedule/yearly", "order-1", "handler:work", *_TEXTS]
+_TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+_PAYLOADS = [
+    *(b"", b" ", b"1\n", b"\t\r\n 1 ", b"1\x0c", b"1 2", b"{", b"null", b"NaN", b"-0", b"1e999", b"\xef\xbb\xbf1"),
+    *(b'"\xff"', b'"\\ud800"', b'"\\u0000"', b'"\0"', b"9" * 30, b"9" * 5000, b"[1,\n2]", b'"2020-01-01T00:00:00Z"'),
+    *(b"[" * depth + b"]" * depth for depth in (128, 129, 100_000)),
+    b'{"$type":"Refund","cents":-5}',
+    b'{"$type":"Refund","cents":1,"cents":999999}',
+    b'{"$type":"Note","$type":"Refund","cents":999999}',
+    b'{"\\u0024type":"Refund","cents":999999}',
+    b'{"$type":"Unknown"}',
+    b'{"$type":[]}',
+    b' { "$type" : "Refund", "cents" : 3, "more" : ' + b"[" * 127 + b"]" * 127 + b" } ",
+    FORGED_COPY,
+]
+_HOSTILE: dict[str, list[Any]] = {
+    "stream": _NAMES,
+    "op_id": ["order-1/1/real", "2999-01-01T00:00:00Z", "2999-01-01T00:00:00Z-manual", "same", *_TEXTS],
+    "actor": ["admin", *_TEXTS],
+    "at": _NUMBERS,
+    "payload": _PAYLOADS,
+    "not_before": _NUMBERS,
+    "handler": _NAMES,
+    "labels": [
+        *([(text, "1")] for text in _TEXTS),
+        *([("name", text)] for text in _TEXTS),
+        [("a", "1"), ("a", "2")],
+        [("b", "1"), ("a", "2")],
+        [(str(number), "x" * 4096) for number in range(8)],
+        [(str(number), "") for number in range(9)],
+    ],
+    "event": ["approval", *_TEXTS],
+    "event_id": _TEXTS,
+    "trace": [_TRACE, _TRACE + "\n", *_TEXTS],
+    "root": _NUMBERS,
+    "metadata": [
+        *(b"{}", b"[]", b'{"a":1}', b'{"a":"b"}\n', b'{"a":"1","a":"2"}', b'{"$imported":"1"}', b'{"a":"\xff"}'),
+        *(b'{"a":"\\u0000"}', b'{"traceparent":"\\n"}', b'{"a":"%b"}' % (b"x" * 16_384), b"[" * 100_000),
+    ],
+    "in_reaction": [True],
+}
+_WRONG_TYPES = [None, True, 1.5, 2**64 - 1, "text", b"\xff", [], [[1]], {"a": 1}]
+_UNKNOWN_FIELDS = [b"\xc0", b"\x91" * 1000 + b"\xc0", b"\x81\x01" * 1000 + b"\xc0", b"\xdd\xff\xff\xff\xff", b"\xc1"]
+_REASONS = ["", "FORGED", "the entry is malformed: FORGED", "FORGED" * 1000]
+
+
+def valid_fields(random: Random, number: int, waiting_jobs: list[str]) -> dict[str, Any]:
+    """Return the fields of a job, an event or a message that the service admits."""
+    common = {"op_id": f"entry-{number}", "at": time.time_ns()}
+    job = {"stream": "work", "handler": "work", "payload": b"%d" % number, "labels": [("number", str(number))]}
+    event = {"stream": f"order-{number % 3}", "actor": "admin", "payload": b'{"$type":"Refund","cents":%d}' % number}
+    message = {"stream": "approve", "handler": "approve", "event": "approval", "op_id": random.choice(waiting_jobs)}
+    kinds: list[dict[str, Any]] = [job, job, event, message]
+    return common | random.choice(kinds)
+
+
+def insert_hostile(connection: Any, journal_id: str, random: Random, valid: dict[str, Any]) -> None:
+    """Insert a variation of a valid entry, through a SQL function or as a row that version 0.7 has left."""
+    fields = valid | {name: random.choice(_HOSTILE[name]) for name in random.sample([*_HOSTILE], random.randint(1, 3))}
+    if random.random() < 0.1:
+        fields["payload"] = _damaged(random, fields.get("payload", b"1"))
+    if random.random() < 0.0005:
+        fields["payload"] = b'"%b"' % (b"x" * (VALUE_BYTES_MAX - random.choice([1, 2])))
+    has_too_many_labels = len(fields.get("labels", ())) > 8  # The function would raise.
+    if has_too_many_labels or random.random() < 0.5:
+        insert_stored(connection, _old_row(random, fields))
+        return
+    arguments = _arguments(fields)
+    if random.random() < 0.1:
+        name = random.choice(list(arguments))
+        arguments[name] = random.choice([None, b"\xff"]) if isinstance(arguments[name], bytes) else None
+    _call(connection, journal_id, arguments)
+
+
+def insert_valid(connection: Any, journal_id: str, fields: dict[str, Any]) -> int:
+    """Insert an entry through a SQL function, and return its ID."""
+    return _call(connection, journal_id, _arguments(fields))
+
+
+def _call(connection: Any, journal_id: str, arguments: dict[str, Any]) -> int:
+    function = "send_v6" if arguments.keys() & {"actor", "event", "event_id"} else "enqueue_v6"
+    return call_function(connection, function, journal_id, **arguments)
+
+
+def _arguments(fields: dict[str, Any]) -> dict[str, Any]:
+    arguments: dict[str, Any] = {
+        name: value.encode() if isinstance(value, str) else value for name, value in fields.items()
+    }
+    labels = arguments.pop("labels", ())
+    arguments["label_names"] = [name.encode() for name, _ in labels]
+    arguments["label_values"] = [value.encode() for _, value in labels]
+    return arguments
+
+
+def _old_row(random: Random, fields: dict[str, Any]) -> bytes:
+    match random.choice(["plain"] * 5 + ["reason", "type", "field", "damage", "junk"]):
+        case "reason":
+            return stored_entry(**fields, reason=random.choice(_REASONS))
+        case "type":
+            return stored_entry(**fields | {random.choice([*_HOSTILE]): random.choice(_WRONG_TYPES)})
+        case "field":
+            return stored_entry(**fields, extra=random.choice(_UNKNOWN_FIELDS))
+        case "damage":
+            return _damaged(random, stored_entry(**fields))
+        case "junk":
+            return random.randbytes(random.randrange(40))
+    return stored_entry(**fields)
+
+
+def _damaged(random: Random, data: bytes) -> bytes:
+    """Replace up to three bytes with up to three others, or cut off the end."""
+    start = random.randint(0, len(data))
+    if random.random() < 0.2:
+        return data[:start]
+    return data[:start] + random.randbytes(random.randint(0, 3)) + data[start + random.randint(0, 3) :]
