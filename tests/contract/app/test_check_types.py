@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from journal import App, Reducer
+from journal.admin import Admin
 from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct
 
 Release = Callable[..., App]
@@ -232,3 +233,28 @@ def test_check_reports_the_first_snapshot_of_a_changed_reducer(release: Release)
     assert "increase the reducer's version" in finding.problem
     assert kinds(deploy(fee=1), events=False) == []
     assert kinds(deploy(fee=1, version=2)) == []
+
+
+def test_check_and_verify_report_each_compacted_stream_that_cannot_be_loaded(release: Release) -> None:
+    def deploy(**options: Any) -> App:
+        return release(state=Reducer(int, lambda total, cents: total + 100 // cents, int, **options))
+
+    def compact(app: App, stream: str) -> None:
+        app.journal.compact(stream, app.journal.append(stream, 10, op_id="1").position)
+
+    def unloadable(app: App) -> list[str]:
+        findings = list(app.check())
+        assert findings == list(app.journal.verify(deep=True))
+        return [name for name in app.journal.streams() for finding in findings if repr(name) in finding.problem]
+
+    app = deploy()
+    for stream in ("erased", "healthy", "rejected"):
+        compact(app, stream)
+    Admin(app.journal).erase_stream("erased", actor="eve", reason="requested")
+    app = release()
+    compact(app, "unsaved")
+    app.journal.append("rejected", 0, op_id="2")
+
+    assert unloadable(deploy()) == ["rejected", "unsaved"]
+    assert unloadable(deploy(version=2)) == ["healthy", "rejected", "unsaved"]
+    assert unloadable(deploy(version=2, upgrade=int)) == ["rejected", "unsaved"]

@@ -55,6 +55,30 @@ def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> No
     assert j.load("ann").state == 10
 
 
+def test_stream_whose_rows_are_all_repeats_keeps_its_state(open_journal: Open) -> None:
+    total = Reducer(int, operator.add, int)
+    j = open_journal(state=total)
+    j.import_events([row(1), row(2)])
+
+    j.import_events([row(1), row(2), row(1, stream="bob")])
+
+    assert j.load("ann").cursor == 2
+    j.compact("ann", j.head())
+    j.append("ann", 3, op_id="3")
+    j.close()
+    assert open_journal(state=total).load("ann").state == 6
+
+
+def test_import_does_not_need_the_state_of_a_stream_whose_rows_are_all_repeats(open_journal: Open) -> None:
+    j = open_journal()
+    j.import_events([row(1)])
+    j.compact("ann", j.head())  # No state is saved.
+    j.close()
+    j = open_journal(state=Reducer(int, operator.add, int))
+
+    assert j.import_events([row(1), row(1, stream="bob")]) == 1
+
+
 def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
     j.import_events([row(1)])
     j.compact("ann", j.head())

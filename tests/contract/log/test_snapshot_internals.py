@@ -188,6 +188,22 @@ def test_deep_verify_detects_snapshot_that_differs_from_replay(open_journal: Ope
     assert [(finding.table, finding.position) for finding in found] == [("snapshots", 2)]
 
 
+@pytest.mark.parametrize("later", [(), (3,)], ids=["before the next event", "after it"])
+def test_deep_verify_detects_compacted_state_at_a_wrong_position(open_journal: Open, later: tuple[int, ...]) -> None:
+    j = open_journal(state=summing())
+    put(j, 1, 2)
+    j.compact("s", 2)
+    row = snapshot_of(j)
+    assert row is not None
+    save_snapshot(j, msgspec.structs.replace(row, position=5))
+    put(j, *later)
+
+    (finding,) = j.verify(deep=True)
+
+    assert (finding.table, finding.position) == ("snapshots", 2)
+    assert "its snapshot has the position 5" in finding.problem
+
+
 @pytest.mark.parametrize("count", [2, 300])
 def test_append_catches_up_with_operations_from_another_process(open_journal: Open, count: int) -> None:
     j = open_journal(state=Reducer(int, lambda total, number: total + number, int))
