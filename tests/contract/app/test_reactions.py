@@ -11,9 +11,12 @@ import pytest
 
 import journal
 from journal import App, Committed, Retry, errors
+from journal._core.jobs.queue.relay import Relay
 from journal.admin import Admin
 from journal.app.worker import dispatcher, services
 from journal.testing import ManualClock, fast_forward
+from tests.support.races import Races
+from tests.support.standby import Standby
 from tests.support.stubs import Clock
 
 NewApp = Callable[..., App]
@@ -465,3 +468,23 @@ def test_once_per_cannot_return_an_event(new_app: NewApp) -> None:
 
     assert (app.recover().parked, sent) == (1, [])
     assert "Committed" in str(mail.job(event).info().error)
+
+
+@pytest.mark.lmdb
+def test_relay_does_not_commit_a_page_that_it_read_before_a_failover(
+    new_app: NewApp, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = new_app(":memory:")
+    seen = record(app, Placed)
+    app.recover()
+    standby = Standby(app.journal, monkeypatch)
+    lost = app.journal.append("orders", Placed(1), op_id="lost")
+
+    def fail_over() -> None:
+        standby.promote()
+        assert app.journal.append("orders", Placed(2), op_id="new").position == lost.position
+
+    races.before(Relay, "_commit", fail_over)
+    app.recover()
+
+    assert seen == ["new"]

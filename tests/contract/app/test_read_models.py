@@ -181,6 +181,20 @@ def test_higher_version_rebuilds_and_lower_one_is_refused(shop: Shop) -> None:
     assert shop.rows() == [1]
 
 
+@pytest.mark.usefixtures("long_reply_timeout")
+def test_wait_does_not_accept_the_tables_of_a_lower_version(shop: Shop) -> None:
+    position = shop.sell(1)
+    shop.deploy(lambda db, event: None).rebuild()
+    sales = shop.deploy(version=2)
+
+    with pytest.raises(TimeoutError):
+        sales.wait(position, timeout=0)
+
+    shop.app.recover()
+    sales.wait(position, timeout=0)
+    assert shop.rows() == [1]
+
+
 @pytest.mark.slow
 def test_lower_version_leaves_the_tables_to_a_live_worker(empty_postgres_journal: str, tmp_path: Path) -> None:
     old, new = (Shop(empty_postgres_journal, tmp_path / "db") for _ in range(2))
