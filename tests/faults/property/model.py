@@ -18,6 +18,13 @@ Any callback: ("raises",), ("interrupts",), ("absent",), ("unserializable",) or 
 """
 
 
+Triple = tuple[str, str, Any]
+"""The stream, op_id and content of an operation."""
+
+REFUSED_LENGTH = 3
+"""The command refuses a source with this many operations."""
+
+
 class ExpectedError(Exception):
     """The class name and attributes of the error that the journal must raise."""
 
@@ -126,6 +133,11 @@ def fingerprint(request: Any) -> str | None:
     return None if request is None else json.dumps(request, sort_keys=True)
 
 
+def content_for(length: int) -> dict[str, list[int]]:
+    """Return the operation with which the command reports the length of a stream."""
+    return {"keys": [length % 10]}
+
+
 @dataclass
 class Model:
     now: int
@@ -135,11 +147,17 @@ class Model:
     events: dict[Key, list[Event]] = field(default_factory=dict)
     steps: dict[Key, Any] = field(default_factory=dict)
     other_positions: list[int] = field(default_factory=list)
-    """The positions of steps, compactions and resets."""
+    """The positions of steps, commands, compactions and resets."""
     cursors: dict[str, int] = field(default_factory=dict)
     cursor_streams: dict[str, str | None] = field(default_factory=dict)
     floors: dict[str, int] = field(default_factory=dict)
     epochs: dict[str, int] = field(default_factory=dict)
+    dropped: set[int] = field(default_factory=set)
+    """The positions of the compacted operations of all epochs."""
+    imported: set[int] = field(default_factory=set)
+    """The positions of the imported operations."""
+    commands: dict[str, tuple[tuple[Any, ...], list[Operation]]] = field(default_factory=dict)
+    """The arguments and operations of each command's key."""
     passed: dict[int, set[Key]] = field(default_factory=dict)
     """The passed keys of each operation, until a recovery settles all of its intents."""
     calls: list[str] = field(default_factory=list)
@@ -151,6 +169,10 @@ class Model:
         self, stream: str, drafts: Sequence[tuple[str, Any]], actor: str, expected: int | None
     ) -> list[tuple[Operation, bool]]:
         """Append atomically. Return each operation and whether it was a repeat."""
+        drafted: dict[str, Any] = {}
+        for op_id, operation in drafts:  # A conflict within the call is found before any with a stored operation.
+            if drafted.setdefault(op_id, operation) != operation:
+                raise ExpectedError("IdentityConflictError", stream=stream, op_id=op_id)
         known = {o.op_id: o for o in self.present(stream)}
         results: list[tuple[Operation, bool]] = []
         sequence, position = len(known), self.head
@@ -173,6 +195,73 @@ class Model:
         self.head = position
         return results
 
+    def append_across(self, triples: Sequence[Triple], expected: dict[str, int]) -> list[tuple[Operation, bool]]:
+        """Append distinct operations atomically. A repeat must have all operations of one commit, and no others."""
+        repeats = []
+        for stream, op_id, operation in triples:
+            if first := self.find(stream, op_id):
+                if (first.operation, first.actor) != (operation, ""):
+                    raise ExpectedError("IdentityConflictError", stream=stream, op_id=op_id)
+                repeats.append(first)
+        if repeats:
+            if len(repeats) < len(triples) or not self._look_like_one_commit(repeats):
+                raise ExpectedError("IdentityConflictError", is_partial=True)
+            return [(o, True) for o in repeats]
+        for stream, sequence in expected.items():
+            at = len(self.present(stream))
+            if at != sequence:
+                raise ExpectedError("SequenceConflictError", stream=stream, sequence=at, expected=sequence)
+        return [(self._add_operation(*triple, "", self.now), False) for triple in triples]
+
+    def _look_like_one_commit(self, operations: list[Operation]) -> bool:
+        positions = [o.position for o in operations]
+        times = {o.at for o in operations if not self.is_compacted(o)}
+        return max(positions) - min(positions) < len(positions) and len(times) <= 1
+
+    def import_events(self, rows: Sequence[dict[str, Any]]) -> int:
+        """Import rows that conflict with no stored operation. Return how many were new."""
+        head = self.head
+        for row in rows:
+            if self.find(row["stream"], row["op_id"]) is None:
+                new = self._add_operation(row["stream"], row["op_id"], row["operation"], row["actor"], row["at"])
+                self.imported.add(new.position)
+        return self.head - head
+
+    def execute(self, key: str, source: str, streams: list[str]) -> list[tuple[Operation, bool]]:
+        """Run the command `report_length`."""
+        if key in self.commands:
+            arguments, operations = self.commands[key]
+            if arguments != (source, streams):
+                raise ExpectedError("IdentityConflictError", op_id=key)
+            return [(o, True) for o in operations]
+        if len(self.present(source)) == REFUSED_LENGTH:
+            raise ExpectedError("Refused")
+        operations = []
+        for index, stream in enumerate(streams):
+            number = streams[: index + 1].count(stream)
+            op_id = key if number == 1 else f"{key}#{number}"
+            content = content_for(len(self.present(source)))
+            operations.append(self._add_operation(stream, op_id, content, "", self.now))
+        self._add_other_record()
+        self.commands[key] = ((source, streams), operations)
+        return [(o, False) for o in operations]
+
+    def _add_operation(self, stream: str, op_id: str, operation: Any, actor: str, at: int) -> Operation:
+        self.head += 1
+        sequence = len(self.present(stream)) + 1
+        new = Operation(stream, sequence, self.head, op_id, actor, at, operation, self.epochs.get(stream, 1))
+        self.operations.append(new)
+        return new
+
+    def find(self, stream: str, op_id: str) -> Operation | None:
+        return next((o for o in self.present(stream) if o.op_id == op_id), None)
+
+    def load(self, stream: str) -> tuple[list[Any], int, int]:
+        """Return the state, cursor and sequence of a stream whose reducer collects its operations."""
+        present = self.present(stream)
+        cursor = present[-1].position if present else 0
+        return [o.operation for o in present], cursor, len(present)
+
     def read(self, stream: str | None = None, after: int = 0, limit: int | None = None) -> list[Operation]:
         self.check_cursor(after)
         found = [o for o in self.present(stream) if o.position > after]
@@ -185,7 +274,7 @@ class Model:
         return [o for o in self.operations if stream in (None, o.stream) and o.epoch == self.epochs.get(o.stream, 1)]
 
     def is_compacted(self, operation: Operation) -> bool:
-        return operation.position <= self.floors.get(operation.stream, 0)
+        return operation.position in self.dropped
 
     def floor(self, stream: str | None = None) -> int:
         return max(self.floors.values(), default=0) if stream is None else self.floors.get(stream, 0)
@@ -209,6 +298,7 @@ class Model:
             if blocking - set(past_effects):
                 raise ExpectedError("InvalidCompactionError", stream=stream)
         self.floors[stream] = through
+        self.dropped |= {o.position for o in self.operations if o.stream == stream and o.position <= through}
         self._add_other_record()
         return through
 
@@ -426,12 +516,13 @@ class Model:
     ) -> RecoveryResult:
         recovery = RecoveryResult(cursor)
         for operation in self.read(stream, cursor, limit):
-            keys = {intent.key for intent in intents(operation)}
+            own_intents = [] if operation.position in self.imported else intents(operation)
+            keys = {intent.key for intent in own_intents}
             for record in self.unfinished():
                 if record.belongs_to(operation) and record.may_have_happened and record.key not in keys:
                     recovery.stopped = (operation.position, record.key, "orphaned")
                     return recovery
-            for intent in intents(operation):
+            for intent in own_intents:
                 reason = self._settle(recovery, intent, operation.position, on_unresolved, on_uncertain)
                 if reason == "passed":
                     recovery.passed += 1

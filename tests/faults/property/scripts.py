@@ -7,16 +7,29 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from journal import Accepted, Found, Intent, Journal, NotPerformed, Uncertain
+from journal import Accepted, Found, Intent, Journal, NotPerformed, Reducer, Refused, Transaction, Uncertain
 from tests.faults.crash.support.processes import crash
 from tests.support.stubs import Boom, RecordingLogger
 
-from .model import Key, Operation, PlannedIntent, Script
+from .model import REFUSED_LENGTH, Key, Operation, PlannedIntent, Script, content_for
 
 
 def open_quietly(path: Path, **options: Any) -> Journal:
     """Open a journal whose log events stay out of the test report."""
     return journal.open(path, logger=RecordingLogger(), **options)
+
+
+def collecting(prefix: str, snapshot_every: int) -> Reducer:
+    """Return a reducer whose state is the list of operations, which shows any that is lost, repeated or misplaced."""
+    return Reducer(list, lambda state, operation: [*state, operation], list[Any], snapshot_every, prefix=prefix)
+
+
+def report_length(tx: Transaction, source: str, streams: list[str]) -> None:
+    """Append the current length of `source` to each of `streams`, which may include the source."""
+    if len(tx.load(source)) == REFUSED_LENGTH:
+        raise Refused("scripted refusal")
+    for stream in streams:
+        tx.append(stream, content_for(len(tx.load(source))))
 
 
 def outcome_of(script: Script) -> Any:

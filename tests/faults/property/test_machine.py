@@ -18,7 +18,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from journal import Accepted, AlreadyCommitted, Committed, Journal, JournalError, NotPerformed, Settled
+from journal import Accepted, AlreadyCommitted, Committed, Journal, JournalError, NotPerformed, Refused, Settled
 from journal.testing.memory import memory_directory
 from tests.faults.crash.support.processes import KILLED, Processes
 from tests.support.async_adapter import AsyncFacade
@@ -34,9 +34,10 @@ from .model import (
     PlannedIntent,
     RecoveryResult,
     Script,
+    Triple,
     starts_with,
 )
-from .scripts import Plan, crash_in, intent_of, open_quietly, outcome_of, planned, scripted
+from .scripts import Plan, collecting, crash_in, intent_of, open_quietly, outcome_of, planned, report_length, scripted
 
 EXAMPLE_COUNT, STEP_COUNT, STEP_COUNT_MIN = {
     "deep": (1_500, 60, 50_000),
@@ -65,6 +66,9 @@ Keys with `b-` are first called with a request. The last belongs to an operation
 
 PREFIXES: list[Key] = ["a", LONG, ("a",), ("b-1",), (7,)]
 STREAMS = ["s", "t"]
+REDUCERS: list[dict[str, int]] = [{"s": 2, "t": 5}, {"s": 100, "t": 1}, {"s": 3}, {}]
+"""For the streams that have a reducer, the number of operations between snapshots."""
+IMPORTED_AT = 1_600_000_000_000_000_000
 
 VALUES: list[Any] = [None, 1, "text", [1, {"a": None}], {"b": 1.5, "a": "é"}]
 OUTCOMES: list[Script] = [*(("accepted", value) for value in VALUES[:2]), ("uncertain",), ("failed",)]
@@ -91,6 +95,7 @@ REQUESTS: list[Any] = [None, {"x": 1, "y": 2}, {"y": 2, "x": 1}, {"x": 1, "y": 3
 keys = st.sampled_from(KEYS)
 outcomes, bodies, runs, reconciles, requests = map(st.sampled_from, (OUTCOMES, BODIES, RUNS, RECONCILES, REQUESTS))
 contents = st.integers(0, len(KEYS) ** 2).map(lambda number: {"keys": sorted({number % 7, number // 7 % 11} - {10})})
+triples = st.tuples(st.sampled_from(STREAMS), st.integers(1, 12).map(str), contents)
 positions = st.integers(-1, 12)
 seeds = st.integers(0, 2**16)
 
@@ -113,7 +118,7 @@ def capture(call: Callable[[], Any]) -> Any:
         return ("raised", expected_error.name, expected_error.fields)
     except JournalError as error:
         return ("raised", type(error).__name__, error)
-    except (Boom, NotPerformed, TypeError) as error:
+    except (Boom, NotPerformed, Refused, TypeError) as error:
         return ("raised", type(error).__name__, error)
 
 
@@ -176,11 +181,17 @@ class JournalMachine(RuleBasedStateMachine):
         self.directory = memory_directory()
         self.path = self.directory / "journal"
         self.model = Model(1_700_000_000_000_000_000)
+        self.reducers: dict[str, int] = {}
+        self.has_restarted = False
         self.j = self.open()
         self.calls: list[str] = []
 
     def open(self, **options: Any) -> Journal:
         return open_quietly(self.path, clock=lambda: self.model.now, **options)
+
+    def reopen(self, **options: Any) -> None:
+        self.j.close()
+        self.j = self.open(state=[collecting(*each) for each in self.reducers.items()], **options)
 
     def teardown(self) -> None:
         self.j.close()
@@ -218,8 +229,10 @@ class JournalMachine(RuleBasedStateMachine):
 
     # Operations
 
-    @initialize()
-    def begin(self) -> None:
+    @initialize(reducers=st.sampled_from(REDUCERS))
+    def begin(self, reducers: dict[str, int]) -> None:
+        self.reducers = reducers
+        self.reopen()
         assert self.j.head() == 0
 
     @rule(
@@ -248,6 +261,67 @@ class JournalMachine(RuleBasedStateMachine):
         self.compare(
             lambda: self.results(self.model.append_all(stream, drafts, "", expected)),
             lambda: [plain_operation(c) for c in self.j.append_all(stream, drafts, expected=expected)],
+        )
+
+    @rule(
+        drafts=st.lists(triples, min_size=1, max_size=3, unique_by=lambda triple: triple[:2]),
+        lags=st.dictionaries(st.sampled_from(STREAMS), st.sampled_from([0, 0, 0, 1])),
+        count=st.integers(1, 2),
+    )
+    def append_across(self, drafts: list[Triple], lags: dict[str, int], count: int) -> None:
+        """Make the same call `count` times. Each expected sequence is behind its stream by a lag."""
+        drafts = [self.as_stored(*triple) for triple in drafts]
+        expected = {stream: max(0, len(self.model.present(stream)) - lag) for stream, lag in lags.items()}
+        for _ in range(count):
+            self.compare(
+                lambda: self.results(self.model.append_across(drafts, expected)),
+                lambda: [plain_operation(c) for c in self.j.append_across(drafts, expected=expected)],
+            )
+
+    @rule(first=st.lists(triples, min_size=1, max_size=4), more=st.lists(triples, min_size=1, max_size=2))
+    def import_twice(self, first: list[Triple], more: list[Triple]) -> None:
+        """Import some rows, and then a longer export that starts with the same rows."""
+        self.import_events(first)
+        self.import_events([*first, *more])
+
+    def import_events(self, drafts: list[Triple]) -> None:
+        """Import rows. One whose ID is stored, or is in an earlier row, repeats that content and actor."""
+        known = {(o.stream, o.op_id): (o.operation, o.actor) for o in self.model.present()}
+        rows = []
+        for stream, op_id, drawn in drafts:
+            content, actor = known.setdefault((stream, op_id), (drawn, ""))
+            rows.append({"stream": stream, "op_id": op_id, "operation": content, "actor": actor, "at": IMPORTED_AT})
+        self.compare(lambda: self.model.import_events(rows), lambda: self.j.import_events(rows))
+
+    def as_stored(self, stream: str, op_id: str, content: Any) -> Triple:
+        """Return a triple with the stored content if its ID is used, because random content rarely makes a repeat."""
+        stored = self.model.find(stream, op_id)
+        return stream, op_id, stored.operation if stored else content
+
+    @precondition(lambda self: self.reducers)
+    @rule(
+        key=st.sampled_from(["k", "l", "m", "n"]),
+        number=seeds,
+        streams=st.lists(st.sampled_from(STREAMS), max_size=3),
+        count=st.integers(1, 2),
+    )
+    def execute(self, key: str, number: int, streams: list[str], count: int) -> None:
+        source = list(self.reducers)[number % len(self.reducers)]
+        for _ in range(count):
+            self.run_command(key, source, streams)
+
+    @precondition(lambda self: self.model.commands)
+    @rule(number=seeds)
+    def execute_again(self, number: int) -> None:
+        """Repeat a command whose operations may since have been compacted or reset."""
+        key = list(self.model.commands)[number % len(self.model.commands)]
+        arguments, _ = self.model.commands[key]
+        self.run_command(key, *arguments)
+
+    def run_command(self, key: str, source: str, streams: list[str]) -> None:
+        self.compare(
+            lambda: self.results(self.model.execute(key, source, streams)),
+            lambda: [plain_operation(c) for c in self.j.execute(report_length, source, streams, key=key)],
         )
 
     @precondition(lambda self: self.model.present())
@@ -285,6 +359,17 @@ class JournalMachine(RuleBasedStateMachine):
         self.compare(
             lambda: self.model.compact(stream, through, past_cursors, past_effects),
             lambda: self.j.compact(stream, through, past_cursors=past_cursors, past_effects=past_effects),
+        )
+
+    @precondition(lambda self: self.model.present())
+    @rule(number=seeds)
+    def compact_through_an_operation(self, number: int) -> None:
+        """Make a compaction that usually drops something, which random arguments rarely do."""
+        known = self.model.present()
+        o = known[number % len(known)]
+        self.compare(
+            lambda: self.model.compact(o.stream, o.position, ["c", "d"], KEYS),
+            lambda: self.j.compact(o.stream, o.position, past_cursors=["c", "d"], past_effects=KEYS),
         )
 
     @rule(stream=st.sampled_from([*STREAMS, "unknown"]))
@@ -465,15 +550,15 @@ class JournalMachine(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        self.j.close()
-        self.j = self.open()
-        assert list(self.j.verify()) == []
+        self.reopen()
+        self.has_restarted = True
+        assert list(self.j.verify(deep=True)) == []
 
     @rule()
     def restart_as_a_reader(self) -> None:
-        self.j.close()
-        self.j = self.open(readonly=True)
+        self.reopen(readonly=True)
         self.log_matches()
+        self.compare_states()
         self.effects_match()
         self.filters_match()
         self.numbering_has_no_gap()
@@ -549,6 +634,18 @@ class JournalMachine(RuleBasedStateMachine):
             assert self.j.floor(stream) == self.model.floor(stream)
         for name in ("c", "d"):
             assert self.j.cursor(name) == self.model.cursors.get(name, 0)
+
+    @invariant()
+    def states_match(self) -> None:
+        if self.has_restarted:  # Loading would fill the cache, and the next rule should find it empty.
+            self.has_restarted = False
+        else:
+            self.compare_states()
+
+    def compare_states(self) -> None:
+        for stream in self.reducers:
+            loaded = self.j.load(stream)
+            assert (loaded.state, loaded.cursor, loaded.sequence) == self.model.load(stream)
 
     @invariant()
     def effects_match(self) -> None:
