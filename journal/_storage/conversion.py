@@ -8,7 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from journal._store import PAGE_RECORDS, WORKERS, Reader, Write, prefix_end
+from msgspec.structs import replace
+
+from journal._format.records import CompactionRecord, SnapshotRow
+from journal._format.tables import BY_LAST_DROPPED
+from journal._store import (
+    PAGE_RECORDS,
+    SNAPSHOTS,
+    STREAMS,
+    WORKERS,
+    Reader,
+    Write,
+    decode_row,
+    encode,
+    prefix_end,
+    scan_all,
+)
+from journal.errors import CorruptRecordError
 
 
 def convert(reader: Reader) -> Write:
@@ -18,7 +34,42 @@ def convert(reader: Reader) -> Write:
     because the service is stopped meanwhile. The write has no guards.
     """
     # No worker of version 0.7 can claim a job again.
-    return Write(rows=[(key, None) for key in _keys(reader, WORKERS)])
+    workers = [(key, None) for key in _keys(reader, WORKERS)]
+    return Write(rows=[*workers, *_correct_snapshots(reader)])
+
+
+def _correct_snapshots(reader: Reader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a new row for each compacted stream whose snapshot has a position after its last applied event.
+
+    Version 0.7 saved those if a compaction followed an import that only repeated the stream's events. The state and
+    the sequence are right, and no other copy of the state exists.
+    """
+    for row in scan_all(reader, BY_LAST_DROPPED):
+        if row.problem is not None:
+            continue
+        try:
+            snapshot = _corrected_snapshot(reader, row.record)
+        except CorruptRecordError:
+            continue  # `verify` reports it.
+        if snapshot is not None:
+            yield SNAPSHOTS + row.record.stream.encode(), encode(snapshot)
+
+
+def _corrected_snapshot(reader: Reader, compaction: CompactionRecord) -> SnapshotRow | None:
+    """Return a compacted stream's snapshot with the position of its sequence, or `None` if it needs no change."""
+    stream = compaction.stream
+    snapshot_row, stream_row = reader.get([SNAPSHOTS + stream.encode(), STREAMS + stream.encode()])
+    if snapshot_row is None or stream_row is None:
+        return None
+    snapshot = decode_row(snapshot_row, SnapshotRow)
+    if snapshot.epoch != compaction.epoch or snapshot.position <= compaction.floor:
+        return None
+    later_count = int.from_bytes(stream_row.value) - snapshot.sequence
+    position = reader.last_operation(stream, stream_row.position, skip=later_count)
+    # Below the floor, retention may have deleted events, so counting them does not give a position.
+    if compaction.floor <= position < snapshot.position:
+        return replace(snapshot, position=position)
+    return None
 
 
 def _keys(reader: Reader, table: bytes) -> Iterator[bytes]:
