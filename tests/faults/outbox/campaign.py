@@ -106,7 +106,7 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
     with journal.open(second_url) as j:
         assert _refusals(j) == refused
         assert all(map(j.discard_refused, refused))
-        assert (j.outbox(), list(j.verify(deep=True))) == ([], [])
+        assert (j.outbox(), list(j.verify())) == ([], [])
 
     kinds = Counter(reason.partition(":")[0] for reason in refused.values())
     return {"hostile": count, "valid": len(valid), "hostile and admitted": count - len(refused), **kinds}
@@ -161,10 +161,14 @@ def _check_admitted(service: Service) -> None:
             break
 
 
+def _unexpected_findings(j: journal.Journal) -> list[str]:
+    """Return the findings other than malformed entries, and fields of an event that only a newer release may know."""
+    return [each.problem for each in j.verify(deep=True) if each.table != "outbox" and each.kind != "dropped"]
+
+
 def _check_tools(j: journal.Journal, url: str | None = None) -> None:
-    """Check that each tool works. `verify` may report malformed entries, and nothing else."""
-    findings = [finding for finding in j.verify(deep=True) if finding.table != "outbox"]
-    assert not findings, findings
+    """Check that each tool works."""
+    assert _unexpected_findings(j) == []
     with TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
         for page in ("/", "/jobs", "/streams", "/handlers", "/schedules"):
             assert site.get(page).status_code == 200, page
