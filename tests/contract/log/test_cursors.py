@@ -108,12 +108,54 @@ def test_any_position_through_head_can_be_saved(j: Journal, cursor: int) -> None
     assert j.cursor("c") == cursor
 
 
-def test_cursor_can_be_bound_to_a_stream(j: Journal) -> None:
-    j.append("s", 1, op_id="1")
+def no_intents(_: object) -> list[Intent]:
+    return []
 
-    j.save_cursor("c", 1, stream="s")
 
-    assert j.cursor("c") == 1
+def saved_cursors(j: Journal) -> list[tuple[int, str | None]]:
+    return [(saved.cursor, saved.stream) for saved in j.cursors()]
+
+
+@pytest.mark.parametrize("later_stream", [None, "refunds"])
+def test_cursor_of_one_stream_is_refused_for_others(j: Journal, later_stream: str | None) -> None:
+    j.append("refunds", 1, op_id="refund")
+    j.append("orders", 1, op_id="order")
+    j.save_cursor("mails", j.recover(intents=no_intents, stream="orders"))
+
+    with pytest.raises(ValueError, match="belongs to stream 'orders'"):
+        j.save_cursor("mails", j.recover(j.cursor("mails"), intents=no_intents, stream=later_stream))
+
+    assert saved_cursors(j) == [(2, "orders")]
+
+
+def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:
+    j.append("orders", 1, op_id="order")
+
+    j.save_cursor("mails", j.recover(intents=no_intents), stream="orders")
+
+    assert saved_cursors(j) == [(1, "orders")]
+
+
+@pytest.mark.parametrize("position", [0, 2])
+def test_plain_number_keeps_the_saved_stream(j: Journal, position: int) -> None:
+    j.append_all("orders", [("1", 1), ("2", 2)])
+    j.save_cursor("mails", 1, stream="orders")
+    j.compact("clicks", j.append("clicks", 1, op_id="1").position)
+
+    j.save_cursor("mails", position)
+
+    assert saved_cursors(j) == [(position, "orders")]
+
+
+def test_stream_can_change_only_at_the_start(j: Journal) -> None:
+    j.append("orders", 1, op_id="order")
+    j.save_cursor("mails", 1, stream="orders")
+
+    with pytest.raises(ValueError, match="earlier events of stream 'refunds'"):
+        j.save_cursor("mails", 1, stream="refunds")
+    j.save_cursor("mails", 0, stream="refunds")
+
+    assert saved_cursors(j) == [(0, "refunds")]
 
 
 def test_cursors_survive_reopening(open_journal: Callable[..., Journal]) -> None:

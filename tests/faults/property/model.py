@@ -326,6 +326,10 @@ class Model:
             raise ExpectedError("InvalidCursorError", cursor=cursor, head=self.head)
 
     def save_cursor(self, name: str, cursor: int, stream: str | None) -> None:
+        saved_stream = self.cursor_streams.get(name)
+        stream = saved_stream if stream is None else stream
+        if saved_stream not in (None, stream) and cursor != 0:
+            raise ExpectedError("ValueError")
         self.read(stream, cursor, limit=1)
         self.cursors[name] = cursor
         self.cursor_streams[name] = stream

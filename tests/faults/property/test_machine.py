@@ -118,7 +118,7 @@ def capture(call: Callable[[], Any]) -> Any:
         return ("raised", expected_error.name, expected_error.fields)
     except JournalError as error:
         return ("raised", type(error).__name__, error)
-    except (Boom, NotPerformed, Refused, TypeError) as error:
+    except (Boom, NotPerformed, Refused, TypeError, ValueError) as error:
         return ("raised", type(error).__name__, error)
 
 
