@@ -87,7 +87,7 @@ def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
         j.append("t", number, op_id=str(number))
     leave_uncertain(j, "uncertain")
     accept(j, "kept")
-    j.save_cursor("reader", 9)
+    j.save_cursor("reader", j.head())
     before = state_of(j)
 
     assert j.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "kept") == 5
@@ -512,3 +512,34 @@ def test_prune_does_not_block_loop(path: Path, clock: Clock) -> None:
 
     pruned, iterations = asyncio.run(main())
     assert (pruned, iterations > 1) == (0, True)
+
+
+def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal, clock: Clock) -> None:
+    mailed: list[str] = []
+    is_mail_down = True
+
+    def mail(parcel: str) -> None:
+        if is_mail_down:
+            raise NotPerformed("the mail server is down")
+        mailed.append(parcel)
+
+    def shipments(event: journal.Committed) -> Iterator[Intent]:
+        yield Intent(event.effect_key("ship"), run=lambda: "parcel-1", idempotent=False)
+        shipment = j.record(event.effect_key("ship"))
+        assert shipment is not None
+        yield Intent(event.effect_key("mail"), run=partial(mail, shipment.proof), idempotent=False)
+
+    j.save_cursor("idle", 0, stream="refunds")  # It has no unread event, so it keeps nothing.
+    accept(j, "earlier")
+    j.append("orders", {}, op_id="1")
+    j.save_cursor("shipping", j.recover(intents=shipments))
+    clock.advance(DAY)
+
+    assert j.prune_effects(settled_before=clock()) == 1
+
+    is_mail_down = False
+    j.save_cursor("shipping", j.recover(j.cursor("shipping"), intents=shipments))
+    clock.advance(DAY)
+
+    assert mailed == ["parcel-1"]
+    assert j.prune_effects(settled_before=clock()) == 2

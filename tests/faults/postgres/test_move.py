@@ -267,8 +267,8 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
         journal.open(target)
     with journal.open(source, state=COUNT) as j:
         j.compact("orders", 1)
-        assert j.prune_effects(settled_before=2**62) == 2
         j.save_cursor("mailer", j.head())
+        assert j.prune_effects(settled_before=2**62) == 2
         j.reset("many")
     expected = contents(source)
     move(source, target)
