@@ -1,6 +1,7 @@
 """Tests for `append` and `append_all`."""
 
 from collections.abc import Callable
+from dataclasses import make_dataclass
 from typing import Any
 from uuid import UUID
 
@@ -469,3 +470,15 @@ def test_append_all_rejects_item_that_is_not_a_pair_without_quoting_it(j: Journa
 def test_expected_sequence_of_a_missing_stream_conflicts(j: Journal) -> None:
     with pytest.raises(SequenceConflictError):
         j.append("missing", 1, op_id="1", expected=1)
+
+
+@pytest.mark.parametrize("field", ["cents", "order"])
+def test_error_names_an_undeclared_class(open_journal: Callable[..., Journal], field: str) -> None:
+    credited, debited = (make_dataclass(name, [("cents", int)]) for name in ("Credited", "Debited"))
+    refunded = make_dataclass("Refunded", [(field, int)])
+    j = open_journal(operation=credited | debited)
+
+    with pytest.raises(InvalidOperationError, match="Refunded is not one of this journal's event types; add it to"):
+        j.append("ann", refunded(5), op_id="1")
+    with pytest.raises(InvalidOperationError, match="cents"):
+        j.append("ann", credited("five"), op_id="1")

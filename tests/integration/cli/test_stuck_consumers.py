@@ -15,7 +15,8 @@ from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
-from tests.support.threads import wait_until
+from tests.support.stubs import Stub
+from tests.support.threads import BackgroundCall, wait_until
 
 HOSTILE = "--force '\" $(id) `id` \\\n\x1b[2J\u202e"
 SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
@@ -186,3 +187,71 @@ def test_effect_that_may_have_happened_is_skipped_with_force(receipts: Receipts,
         assert "may have happened, so a skip needs --force" in output
         paste(output, "skip")
         assert [each.op_id for each in status_of(j).skipped] == ["order"]
+
+
+def run_printed_resolve(location: Path | str) -> str:
+    """Run the first `journal resolve` that `status` prints, and return the status."""
+    output = run("status", location).output
+    line = next(line for line in output.splitlines() if line.startswith("    journal resolve "))
+    result = run(*shlex.split(line)[1:])
+    assert result.exit_code == 0, result.output
+    return output
+
+
+@pytest.mark.parametrize("has_cursor", [True, False])
+def test_printed_command_resolves_a_result_that_cannot_be_stored(receipts: Receipts, has_cursor: bool) -> None:
+    charge = Stub(object())
+
+    def fees(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("fee"), run=charge, idempotent=True)]
+
+    receipts.order("ann")
+    with journal.open(receipts.location) as j:
+        settled = j.recover(intents=fees)
+        if has_cursor:
+            j.save_cursor("fees", settled)
+
+    output = run_printed_resolve(receipts.location)
+
+    assert "Wait" not in output
+    assert ("Consumer 'fees' is stuck" in output) == has_cursor
+    with journal.open(receipts.location) as j:
+        assert (j.recover(intents=fees).stopped, charge.count) == (None, 1)
+
+
+def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.append("orders", 1, op_id="1")
+        fee = journal.Intent("fee", run=object, idempotent=False)
+        retry = journal.Retry(initial=3_600, maximum=3_600)
+        consumer = BackgroundCall(lambda: j.consume("fees", intents=lambda _: [fee], start="beginning", retry=retry))
+        wait_until(j.cursors)
+        wait_until_stuck(j, "result-rejected")
+    consumer.result()
+
+    run_printed_resolve(tmp_path)
+
+    with journal.open(tmp_path) as j:
+        assert status_of(j).reason == "resolved"
+
+
+def test_printed_command_continues_a_job_whose_result_cannot_be_stored(tmp_path: Path) -> None:
+    app = journal.App(tmp_path)
+    charge = Stub(object())
+
+    @app.effect
+    def fee() -> None:
+        return charge()  # type: ignore[no-any-return]  # the mistake under test
+
+    @app.handler
+    def bill() -> None:
+        fee()
+
+    bill.submit(id="7")
+    assert app.recover().parked == 1
+    app.close()
+
+    run_printed_resolve(tmp_path)
+
+    assert (app.recover().completed, charge.count) == (1, 1)
+    app.close()

@@ -301,3 +301,15 @@ def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None
 
             Admin(app.journal).erase_stream("order/1", actor="ann", reason="request")
             assert "for event" not in client.get(job.url).raise_for_status().text
+
+
+def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> None:
+    j.append("orders", 1, op_id="1")
+    j.save_cursor("fees", j.recover(intents=lambda _: [Intent("fee", run=object, idempotent=True)]))
+
+    with mounted(j, allow_writes=True) as client:
+        consumer = client.get("consumer", params={"name": "fees"}).raise_for_status().text
+        effect = client.get("effect", params={"key": '"fee"'}).raise_for_status().text
+
+    assert "Resolve it with a result" in consumer
+    assert "Record a result in its place" in effect
