@@ -272,7 +272,7 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
     lines = lose_mail(tmp_path, shape)
     joined = r"line 1 of .*export has several log events; pass the original"
     unreadable = r"cannot read line \d of .*export.*repair"
-    changed = r"key in line 2 of .*export does not match.*pass the original"
+    changed = r"key in line 3 of .*export does not match.*pass the original"
     exports = {
         as_csv(lines): f"{changed}|{unreadable}",
         "\n".join(lines).replace("ann@", "***@"): changed,

@@ -311,6 +311,7 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
 
 def test_audit_reads_from_a_pipe(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log"
+    journal.open(path).close()  # Every line of the log is then about a record.
     with journal.open(path, logger=json_logger(log)) as j:
         fill(j)
     command = [sys.executable, "-m", "journal", "audit", "logs", str(path), "/dev/stdin"]
