@@ -280,7 +280,7 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
         json.dumps({"records": lines}): joined,
         json.dumps({"log": "\n".join(lines)}): joined,
         json.dumps(lines) + "\n": f"{joined}|{unreadable}",
-        **{separator.join(lines[:2]): joined for separator in ("", " ", ",", "\r", "\\n", "#012")},
+        **{separator.join(lines[1:3]): joined for separator in ("", " ", ",", "\r", "\\n", "#012")},
     }
     with journal.open(tmp_path / "backup") as j:
         for text, message in exports.items():
