@@ -34,6 +34,7 @@ def logged_journal(open_journal: Callable[..., Journal], logger: RecordingLogger
     return j
 
 
+@pytest.mark.lmdb
 def test_only_the_open_that_creates_a_journal_warns(
     open_journal: Callable[..., Journal], logger: RecordingLogger
 ) -> None:
@@ -385,11 +386,11 @@ def test_standard_library_logger_is_supported(
 ) -> None:
     caplog.set_level(logging.INFO, logger="mine")
     j = open_journal(logger=logging.getLogger("mine"))
+    caplog.clear()
 
     accept(j, "k")
 
     assert [(record.name, record.getMessage().split()[0]) for record in caplog.records] == [
-        ("mine", "journal_created"),
         ("mine", "effect_intended"),
         ("mine", "effect_accepted"),
     ]

@@ -237,8 +237,10 @@ def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -
         assert [committed.at for committed in j.read()] == [7, pytest.approx(tomorrow, abs=3_600e9)]
 
 
-def test_warning_of_a_creation_has_no_password(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_creation_is_logged_once_without_the_password(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
     with journal.open(f"{postgres_url}&sslpassword={PASSWORD}") as j:
+        journal.open(postgres_url).close()
+
         (record,) = caplog.records
         assert vars(record)["location"] == j.path
         assert PASSWORD not in repr(vars(record))
