@@ -473,7 +473,11 @@ class Model:
             self._fail(key, "resolve", "operator")
 
     def resolve(self, key: Key, outcome: Script, *, is_current: bool) -> None:
-        if self.records[key].phase == "accepted" or not is_current:
+        record = self.records[key]
+        if record.phase == "accepted" or not is_current:
+            raise ExpectedError("EffectConflictError", key=key)
+        has_succeeded = record.phase == "intent" and record.reason == "proof-rejected"
+        if has_succeeded and outcome[0] == "failed":
             raise ExpectedError("EffectConflictError", key=key)
         self._resolve(key, outcome)
 
