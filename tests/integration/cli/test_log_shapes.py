@@ -273,6 +273,8 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
     joined = r"line 1 of .*export has several log events; pass the original"
     unreadable = r"cannot read line \d of .*export.*repair"
     changed = r"key in line 3 of .*export does not match.*pass the original"
+    _, without_position, intended, accepted = lines
+    pairs = [(without_position, intended), (without_position, accepted), (intended, accepted)]
     exports = {
         as_csv(lines): f"{changed}|{unreadable}",
         "\n".join(lines).replace("ann@", "***@"): changed,
@@ -280,7 +282,7 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
         json.dumps({"records": lines}): joined,
         json.dumps({"log": "\n".join(lines)}): joined,
         json.dumps(lines) + "\n": f"{joined}|{unreadable}",
-        **{separator.join(lines[1:3]): joined for separator in ("", " ", ",", "\r", "\\n", "#012")},
+        **{separator.join(pair): joined for pair in pairs for separator in ("", " ", ",", "\r", "\\n", "#012")},
     }
     with journal.open(tmp_path / "backup") as j:
         for text, message in exports.items():
