@@ -155,7 +155,7 @@ def check_destination(stream: str, op_id: str) -> None:
 def check_unambiguous(payload: bytes) -> None:
     """Raise `ValueError` if the checks, the reducers and the readers of valid JSON could disagree about its value.
 
-    The JSON is not written anew instead, because a `msgspec.Raw` in it must keep its bytes.
+    Encoding the JSON again is no alternative, because a `msgspec.Raw` in it must keep its bytes.
     """
     plain = encode_json(decode_json(payload))
     if plain == payload:
