@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from journal import _store as store
 from journal._core.jobs.model import reactions, reading
-from journal._core.log.streams import FIRST_EPOCH, read_epochs
+from journal._core.log.streams import FIRST_EPOCH, REACTION_PREFIX, read_epochs
 from journal._format.records import OperationRecord
 from journal._store import Reader
 
@@ -31,7 +31,7 @@ def of_stream(reader: Reader, stream: str) -> list[int]:
 
 def _places(reader: Reader) -> Iterator[tuple[str, int]]:
     """Yield each stream and epoch that can have copies."""
-    names = [row.key[1:].decode() for row in store.scan_all(reader, store.STREAMS + reactions.PREFIX.encode())]
+    names = [row.key[1:].decode() for row in store.scan_all(reader, store.STREAMS + REACTION_PREFIX.encode())]
     for name, epoch in read_epochs(reader, names).items():
         if epoch.is_private:
             yield from ((name, number) for number in range(FIRST_EPOCH.number, epoch.number + 1))
