@@ -48,7 +48,7 @@ def _mailing_app(location: str) -> tuple[App, Any]:
         time.sleep(PROVIDER_SECONDS)
         return time.time()
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def mail(_: Committed[Placed]) -> float:
         return send()
 
@@ -108,7 +108,7 @@ def _memory_at(location: Path, marks: range) -> list[float]:
     samples: list[float] = []
     with contextlib.closing(App(location, operation=Placed, concurrency=SLOTS)) as app:
 
-        @app.handler(name="sample", on=Placed, start="beginning")
+        @app.reaction(Placed, name="sample", start="beginning")
         def sample(event: Committed[Placed]) -> None:
             if event.operation.number + 1 in marks:
                 samples.append(_private_mib())
@@ -138,7 +138,7 @@ def _memory(options: measure.Options, _: Places) -> None:
 def _idle_percent(location: str, database: Path, seconds: float) -> float:
     with contextlib.closing(App(location, operation=Placed)) as app:
         for number in range(10):
-            app.handler(name=f"reaction-{number}", on=Placed)(lambda _: None)
+            app.reaction(Placed, name=f"reaction-{number}")(lambda _: None)
         for number in range(3):
             reset = [f"CREATE TABLE IF NOT EXISTS model_{number} (id)"]
             app.read_model(partial(sqlite3.connect, database), reset=reset, name=f"model-{number}")(lambda _db, _: None)

@@ -65,7 +65,7 @@ def fill(app: journal.App, clock: ManualClock, database: pathlib.Path) -> None:
     def sales(db: sqlite3.Connection, event: journal.Committed[Order]) -> None:
         db.execute("INSERT INTO sales VALUES (?)", (event.operation.cents,))
 
-    @app.handler(on=Order)
+    @app.reaction(Order)
     def fulfil(event: journal.Committed[Order]) -> None:
         charge(event.operation)
         send_receipt(event.operation)

@@ -218,7 +218,7 @@ class JournalStore(Store):
         def mail(event: Any) -> None:
             send(event)
 
-        @self._app.handler(name="react", on=dict, start="beginning")
+        @self._app.reaction(dict, name="react", start="beginning")
         def react(committed: journal.Committed) -> None:
             mail(committed.operation)
 

@@ -56,7 +56,7 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
         def mail(number: int) -> None:
             observer.mail(number)
 
-        @app.handler(on=Booked)
+        @app.reaction(Booked)
         def confirm(event: Committed[Booked]) -> None:
             mail(event.operation.number)
 

@@ -72,13 +72,13 @@ def mail(address: str, subject: str, text: str) -> str:
     return smtp.send(lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
 
 
-@app.handler(on=Opened, permanent=EffectFailedError)
+@app.reaction(Opened, permanent=EffectFailedError)
 def welcome(event: Committed[Opened]) -> None:
     name = event.stream.removeprefix(accounts.prefix)
     mail(event.operation.email, f"Welcome {name}", "Your account is open.")
 
 
-@app.handler(on=Debited, permanent=EffectFailedError)
+@app.reaction(Debited, permanent=EffectFailedError)
 def receipt(event: Committed[Debited]) -> None:
     debit = event.operation
     mail(debit.receipt_to, f"Receipt {event.op_id}", f"You sent {-debit.cents} cents to {debit.target}.")

@@ -28,7 +28,7 @@ async def find_charge() -> str | None:
     return await payments.find_charge(current_attempt().idempotency_key)
 
 
-@app.handler(on=Booked, name="take_payment", start="beginning")
+@app.reaction(Booked, name="take_payment", start="beginning")
 async def take_payment(event: Committed[Booked]) -> None:
     try:
         receipt = await charge(event.stream, event.operation.card, event.operation.cents)

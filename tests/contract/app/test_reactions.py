@@ -1,4 +1,4 @@
-"""Handlers with `on=`, which get a job for each event of some types."""
+"""Reactions, which get a job for each event of some types."""
 
 import contextlib
 import threading
@@ -60,7 +60,7 @@ def new_app(path: Any, clock: Clock) -> Iterator[NewApp]:
 def record(app: App, on: Any, name: str = "mail", **options: Any) -> list[str]:
     """Declare a reaction, and return the list to which it adds the ID of each event."""
     seen: list[str] = []
-    app.handler(on=on, name=name, **options)(lambda event: seen.append(event.op_id))
+    app.reaction(on, name=name, **options)(lambda event: seen.append(event.op_id))
     return seen
 
 
@@ -74,7 +74,7 @@ def test_recover_runs_a_chain_of_reactions_once_for_each_event(new_app: NewApp, 
     async def close(stream: str) -> None:
         await app.journal_async.append(stream, Paid(), op_id="paid")
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     async def pay(event: Committed[Placed]) -> None:
         placed.append(event)
         await close(event.stream)
@@ -110,7 +110,7 @@ def deploy(new_app: NewApp, on: Any = Placed, **options: Any) -> tuple[App, list
 def test_failing_job_holds_up_no_other_event(new_app: NewApp) -> None:
     app = new_app()
 
-    @app.handler(on=Placed, retry=Retry(attempts=1))
+    @app.reaction(Placed, retry=Retry(attempts=1))
     def share(event: Committed[Placed]) -> int:
         return 100 // event.operation.cents
 
@@ -203,7 +203,7 @@ def test_imported_events_are_passed_without_decoding(new_app: NewApp) -> None:
 
 def test_changed_types_park_unfinished_jobs_and_skip_passed_events(new_app: NewApp) -> None:
     app = new_app()
-    mail: Any = app.handler(on=Placed, name="mail")(lambda _: None)
+    mail: Any = app.reaction(Placed, name="mail")(lambda _: None)
     paid, placed = app.journal.append_all("order-1", [("paid", Paid()), ("placed", Placed(1))])
     assert mail.job(placed).info().status == "pending"
     with pytest.raises(errors.JobNotFoundError):
@@ -233,7 +233,7 @@ def test_message_in_a_transaction_reaches_a_job_that_was_not_relayed(empty_postg
     import psycopg
 
     app = App(empty_postgres_journal, operation=Placed)
-    review = app.handler(on=Placed, name="review")(lambda _: app.wait_for("answer"))
+    review = app.reaction(Placed, name="review")(lambda _: app.wait_for("answer"))
     job = review.job(app.journal.append("order-1", Placed(1), op_id="a"))
     with psycopg.connect(empty_postgres_journal.partition("?")[0]) as connection:
         job.deliver("answer", "yes", connection=connection)
@@ -245,7 +245,7 @@ def test_message_in_a_transaction_reaches_a_job_that_was_not_relayed(empty_postg
 
 def test_each_event_has_its_own_job_id(new_app: NewApp) -> None:
     app = new_app()
-    mail: Any = app.handler(on=Placed, name="mail", labels=lambda event: {"order": event.stream})(lambda _: None)
+    mail: Any = app.reaction(Placed, name="mail", labels=lambda event: {"order": event.stream})(lambda _: None)
     names = [("a", "x" * 4096), ("a/1", "b"), ("a%2F1", "b"), ("a", "1/b")]
     events = [app.journal.append(stream, Placed(1), op_id=op_id) for stream, op_id in names]
     assert app.recover().completed == 4
@@ -282,7 +282,7 @@ def test_only_reactions_and_their_descendants_keep_keys_if_the_event_moves(new_a
             hand_over(event)
             send([event])
 
-        @app.handler(on=Placed)
+        @app.reaction(Placed)
         def mail(event: Committed[Placed]) -> None:
             child.submit(event, id="child")
             send([event])
@@ -345,12 +345,12 @@ def test_mistakes_raise_by_the_first_use(new_app: NewApp) -> None:
 
     with pytest.raises(TypeError, match="not a type of this journal's events"):
         deploy(new_app, WRONG)
-    with pytest.raises(ValueError, match="omit 'orders'"):
-        new_app().handler("orders", on=Placed)
+    with pytest.raises(TypeError, match=r"as in @app.reaction\(Booked\)"):
+        new_app().reaction(bare)  # type: ignore[call-overload]  # the mistake
     with pytest.raises(TypeError, match="annotate its argument as Committed"):
-        new_app().handler(on=Placed)(bare).job("a").info()
+        new_app().reaction(Placed)(bare).job("a").info()
     with pytest.raises(TypeError, match="only events create its jobs"):
-        new_app().handler(on=Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")  # type: ignore[call-overload]  # the mistake
+        new_app().reaction(Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")  # type: ignore[call-overload]  # the mistake
     new_app().journal.append("on/mail", Paid(), op_id="a")
     with pytest.raises(ValueError, match="has events or another handler"):
         deploy(new_app, start="end")
@@ -362,7 +362,7 @@ def test_append_wakes_a_worker_that_does_not_poll(new_app: NewApp, monkeypatch: 
     monkeypatch.setattr(services, "SWEEP_SECONDS", 3600)
     app = new_app()
     handled = threading.Semaphore(0)
-    app.handler(on=Placed, name="mail")(lambda _: handled.release())
+    app.reaction(Placed, name="mail")(lambda _: handled.release())
 
     with app.worker():
         for op_id in "abc":
@@ -378,7 +378,7 @@ def test_fast_forward_follows_reactions_across_a_sleep(isolate_app: Callable[...
     def expire(stream: str) -> None:
         app.journal.append(stream, Expired(), op_id="expired")
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def deadline(event: Committed[Placed]) -> None:
         app.sleep("deadline", 3600)
         expire(event.stream)
@@ -407,7 +407,7 @@ def test_save_cursor_only_moves_a_reaction_forward(new_app: NewApp) -> None:
 def test_hook_may_read_events_although_the_reaction_may_not(new_app: NewApp) -> None:
     app = new_app()
     seen = record(app, Placed)
-    app.handler(on=Placed, name="reader")(lambda event: len(list(app.journal.read(event.stream))))
+    app.reaction(Placed, name="reader")(lambda event: len(list(app.journal.read(event.stream))))
 
     @app.around_job
     @contextlib.contextmanager
@@ -434,11 +434,11 @@ def test_command_that_a_restore_lost_leads_to_the_same_keys(new_app: NewApp, tmp
     plain = app.effect(name="plain", idempotent=True)(send)
     shared = app.effect(name="shared", idempotent=True, once_per=lambda event: (event.stream, event.op_id))(send)
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def pay(event: Committed[Placed]) -> None:
         app.journal.execute(close, event.stream)
 
-    @app.handler(on=Paid)
+    @app.reaction(Paid)
     def mail(event: Committed[Paid]) -> None:
         found.append(event)
         plain(event)
@@ -463,7 +463,7 @@ def test_once_per_cannot_return_an_event(new_app: NewApp) -> None:
     def send(event: Committed[Placed]) -> None:
         sent.append(event)
 
-    mail: Any = app.handler(on=Placed, name="mail", retry=Retry(attempts=1))(lambda event: send(event=event))
+    mail: Any = app.reaction(Placed, name="mail", retry=Retry(attempts=1))(lambda event: send(event=event))
     event = app.journal.append("order-1", Placed(1), op_id="a")
 
     assert (app.recover().parked, sent) == (1, [])

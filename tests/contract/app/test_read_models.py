@@ -393,7 +393,7 @@ def test_recover_applies_the_events_of_a_chain_of_reactions(shop: Shop) -> None:
     def sell(tx: Transaction, cents: int) -> None:
         tx.append("till", Sold(cents))
 
-    @app.handler(on=Sold)
+    @app.reaction(Sold)
     def sell_more(event: Committed[Sold]) -> None:
         if event.operation.cents < 3:
             app.journal.execute(sell, event.operation.cents + 1)

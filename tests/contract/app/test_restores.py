@@ -105,7 +105,7 @@ def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str,
         notify: Any = app.handler(name="notify")(lambda _: mail())
         notify.submit(Placed(), id="1")
     else:
-        app.handler(name="notify", on=Placed, start="beginning")(lambda _: mail())
+        app.reaction(Placed, name="notify", start="beginning")(lambda _: mail())
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
     app.recover()
     assert [job.status for job in app.jobs()] == ["waiting"]
@@ -236,7 +236,7 @@ def test_new_consumer_starts_at_the_end_of_the_backup_while_the_restore_is_uncon
 def test_logged_effects_of_a_reaction_and_a_direct_call_are_not_repeated(shop: Shop) -> None:
     app = shop.app
     mail = app.effect(name="mail", once_per=lambda to: to)(lambda to: shop.send(to.lower()))
-    app.handler(name="confirm", on=Placed, start="beginning")(lambda event: mail(event.op_id))
+    app.reaction(Placed, name="confirm", start="beginning")(lambda event: mail(event.op_id))
 
     def work() -> None:
         shop.j.append("orders", Placed(), op_id="ann")

@@ -44,7 +44,7 @@ def test_relay_pauses_only_after_losing_a_round(app: App, races: Races, monkeypa
     now = 0.0
     monkeypatch.setattr(services, "time", SimpleNamespace(monotonic=lambda: now))
     seen: list[str] = []
-    app.handler(on=Sold, name="mail")(lambda event: seen.append(event.op_id))
+    app.reaction(Sold, name="mail")(lambda event: seen.append(event.op_id))
     other_job = app.handler(name="other")(lambda: None)
     overtaken = threading.Event()
 

@@ -366,12 +366,12 @@ def confirm(tx: Transaction, event: Committed[Placed]) -> None:
 def test_reaction_that_reads_or_appends_is_parked_even_if_it_catches_errors(site: Site, method: str) -> None:
     app = site.deploy(operation=Placed)
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def react(event: Committed[Placed]) -> None:
         with contextlib.suppress(Exception):
             getattr(app.journal, method)("orders")
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     async def react_async(event: Committed[Placed]) -> None:
         with contextlib.suppress(Exception):
             await getattr(app.journal_async, method)("orders")
@@ -380,7 +380,7 @@ def test_reaction_that_reads_or_appends_is_parked_even_if_it_catches_errors(site
     def count() -> int:
         return len(list(app.journal.read("orders")))
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def with_step(event: Committed[Placed]) -> int:
         return count()
 
@@ -393,7 +393,7 @@ def test_reaction_that_reads_or_appends_is_parked_even_if_it_catches_errors(site
 
 def test_event_ids_are_the_same_in_a_journal_that_has_lost_the_command(site: Site) -> None:
     def run(app: App, earlier_events: int) -> list[str]:
-        @app.handler(on=Placed)
+        @app.reaction(Placed)
         def react(event: Committed[Placed]) -> None:
             app.journal.execute(confirm, event)
 

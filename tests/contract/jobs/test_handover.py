@@ -54,7 +54,7 @@ def billing(site: Site, order_type: Any, result: str, *, is_reaction: bool = Fal
     def bill(order: order_type) -> str:
         return result
 
-    return app, app.handler(name="bill", on=order_type)(react) if is_reaction else app.handler(bill)
+    return app, app.reaction(order_type, name="bill")(react) if is_reaction else app.handler(bill)
 
 
 @pytest.mark.parametrize("is_reaction", [False, True])
@@ -281,7 +281,7 @@ def test_field_that_is_upcast_or_computed_does_not_count_as_ignored(cluster: Sit
     upcast = {} if is_computed else {None: lambda event: {"cents": event["cents"]}}
     new = cluster.start(operation=Order, upcast=upcast)
 
-    @new.handler(on=Order)
+    @new.reaction(Order)
     def bill(event: Any) -> None: ...
 
     with busy_worker(old):
@@ -377,7 +377,7 @@ def test_reaction_stays_if_another_worker_has_the_field_only_in_an_unlisted_type
     old, _ = billing(cluster, order, "old", is_reaction=True)
     new = cluster.start(operation=order | gift)
 
-    @new.handler(on=order)
+    @new.reaction(order)
     def bill(event: Any) -> None: ...
 
     with busy_worker(new):

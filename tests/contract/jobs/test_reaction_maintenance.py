@@ -47,7 +47,7 @@ def deploy(site: Site, *names: str, delay: float = 0, **options: Any) -> list[An
             app.sleep("delay", delay)
         return send(event)
 
-    return [app.handler(name=name, on=Joined, labels=lambda e: {"to": e.operation.address})(react) for name in names]
+    return [app.reaction(Joined, name=name, labels=lambda e: {"to": e.operation.address})(react) for name in names]
 
 
 def join(site: Site, name: str, stream: str = "user/1") -> Committed:
@@ -151,7 +151,7 @@ def test_job_that_is_created_after_a_restore_is_as_old_as_its_event(site: Site, 
     app = site.deploy(operation=Joined)
     send = app.effect(name="send")(lambda: "sent again")
     send.reconcile(lambda: "found")
-    welcome = app.handler(name="welcome", on=Joined)(lambda _: send())
+    welcome = app.reaction(Joined, name="welcome")(lambda _: send())
     event = join(site, "ann")
     app.journal.backup(tmp_path / "copy")
 
@@ -194,8 +194,8 @@ def test_check_reports_a_rename_and_a_start_before_compacted_events(site: Site) 
     site.recover()
     site.app.journal.compact("user/1", through=event.position)
     deploy(site, "greet")
-    site.app.handler(name="all", on=Joined, start="beginning")(lambda _: None)
-    site.app.handler(name="new", on=Joined, start="end")(lambda _: None)
+    site.app.reaction(Joined, name="all", start="beginning")(lambda _: None)
+    site.app.reaction(Joined, name="new", start="end")(lambda _: None)
 
     findings = {each.handler: each.kind for each in site.app.check()}
 
@@ -210,7 +210,7 @@ def test_erasure_reaches_the_commands_of_a_reaction(site: Site) -> None:
             raise Refused(address)
         tx.append(stream, Left(address))
 
-    @app.handler(on=Joined)
+    @app.reaction(Joined)
     def ban(event: Committed[Joined]) -> None:
         for stream in ("other", event.stream):
             with contextlib.suppress(Refused):
@@ -281,7 +281,7 @@ def test_effects_and_new_events_inherit_the_trace_ids(site: Site, is_async: bool
     async def ban_async(event: Committed[Joined]) -> None:
         await effect(event.stream)
 
-    app.handler(on=Joined)(ban_async if is_async else ban)
+    app.reaction(Joined)(ban_async if is_async else ban)
     app.journal.append("user/1", Joined("ann"), op_id="join", metadata={"correlation_id": "7", "from": "home"})
     site.recover()
     app.journal.append("user/2", Joined("bob"), op_id="join")
@@ -339,7 +339,7 @@ def test_retired_reaction_that_starts_again_does_not_copy_an_event_twice(site: S
 
     app = site.deploy(operation=Joined)
     mail = site.effect("mail")
-    app.handler(name="welcome", on=Joined, start="beginning")(lambda _: mail())
+    app.reaction(Joined, name="welcome", start="beginning")(lambda _: mail())
     site.recover()
 
     assert site.done == ["ann@example.org"]
@@ -355,7 +355,7 @@ def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: 
     join(site, "bob", "user/2")
 
     app = site.deploy(operation=Joined)
-    app.handler(name="welcome", on=Joined, start="end")(lambda event: site.done.append(event.stream))
+    app.reaction(Joined, name="welcome", start="end")(lambda event: site.done.append(event.stream))
     app.journal.confirm_restored(look_up_for=0)
     site.recover()
 
@@ -366,7 +366,7 @@ def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: 
 def test_new_reaction_starts_if_another_process_has_just_started_it(cluster: Site, races: Races) -> None:
     first, second = cluster.deploy(operation=Joined), cluster.start(operation=Joined)
     for app in (first, second):
-        app.handler(name="welcome", on=Joined)(lambda event: cluster.done.append(event.stream))
+        app.reaction(Joined, name="welcome")(lambda event: cluster.done.append(event.stream))
     races.before(relay, "has_unread", lambda: first.journal.append("user/1", Joined("ann"), op_id="join"))
 
     second.recover()
@@ -380,7 +380,7 @@ def test_start_at_the_end_passes_the_events_in_the_outbox(cluster: Site) -> None
         cluster.deploy(operation=Joined).journal.enqueue(connection, "user/1", Joined("ann"), op_id="join")
 
     app = cluster.deploy(operation=Joined)
-    app.handler(name="welcome", on=Joined, start="end")(lambda event: cluster.done.append(event.stream))
+    app.reaction(Joined, name="welcome", start="end")(lambda event: cluster.done.append(event.stream))
     join(cluster, "bob", "user/2")
     cluster.recover()
 

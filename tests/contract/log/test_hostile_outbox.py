@@ -40,7 +40,7 @@ class Service:
     def _open(self) -> None:
         self.app = app = App(self._directory, operation=Refund | Note, authorize=lambda actor, *_: actor == "admin")
 
-        @app.handler(on=Refund, name="pay")
+        @app.reaction(Refund, name="pay")
         def pay(event: Committed[Refund]) -> None:
             self.done.append(event.operation.cents)
 

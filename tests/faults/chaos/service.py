@@ -136,9 +136,13 @@ class Service:
         # The client applies events too, in `rebuild`, which does not retry.
         self.read_model = declare(purchases.apply_unreliably if is_worker else stock.apply_event)
 
-    def _handler(self, **options: Any) -> Callable[[Callable[..., Any]], Any]:
+    def _handler(self, events: type | None = None, **options: Any) -> Callable[[Callable[..., Any]], Any]:
         def declare(function: Callable[..., Any]) -> Any:
-            self.handlers[function.__name__] = self.app.handler(retry=RETRY, **options)(function)
+            if events is None:
+                decorate: Any = self.app.handler(retry=RETRY, **options)
+            else:
+                decorate = self.app.reaction(events, retry=RETRY, **options)
+            self.handlers[function.__name__] = decorate(function)
             return self.handlers[function.__name__]
 
         return declare
@@ -332,7 +336,7 @@ class Service:
     def _declare_reactions(self) -> None:
         app, charge = self.app, self._charge
 
-        @self._handler(on=purchases.Placed)
+        @self._handler(purchases.Placed)
         def purchase(event: Committed[purchases.Placed]) -> Receipts:
             name = event.operation.id
             try:
@@ -345,7 +349,7 @@ class Service:
             fail_sometimes()
             return receipts
 
-        @self._handler(on=purchases.Paid)
+        @self._handler(purchases.Paid)
         def thanks(event: Committed[purchases.Paid]) -> Receipts:
             return charge(f"{event.operation.id}/charge")
 

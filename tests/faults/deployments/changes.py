@@ -82,7 +82,10 @@ class Preordered(Struct, tag="preordered"):
     discount: int
 """
 DECLARE_PREORDERS = {"class Paid": PREORDER_CLASS + "class Paid", "Placed | Paid": "Placed | Preordered | Paid"}
-INVOICE_PREORDERS = {"on=Placed": "on=Placed | Preordered", "Committed[Placed]": "Committed[Placed | Preordered]"}
+INVOICE_PREORDERS = {
+    "reaction(Placed": "reaction(Placed | Preordered",
+    "Committed[Placed]": "Committed[Placed | Preordered]",
+}
 APPEND_PREORDERS = {"Placed(1000": "Preordered(1000"}
 ORDER_CLASS = """
 @dataclass
@@ -266,11 +269,11 @@ HURRIED = [
     Change("Rename a command", STOPS, RENAME_COMMAND),
     Change("Rename a reaction's function", WORKS, {"def invoice": "def bill", "invoice]": "bill]"}),
     Change(
-        "Add a type to `on=`",
+        "Add a type to a reaction",
         WRONG,
         INVOICE_PREORDERS | APPEND_PREORDERS,
         after=(DECLARE_PREORDERS,),
-        limit="a new type in `on=`",
+        limit="a reaction's new type",
     ),
     # Calls
     Change("Insert an effect", STOPS, EXPECT_INSURANCE | {PACK: f"{INSURE}\n    {PACK}"}),
@@ -355,5 +358,7 @@ SAFE = [
     Change("Old name for a handler", WORKS, {"fulfil": "complete", "\ndef complete": '(name="fulfil")\ndef complete'}),
     Change("New version of a reducer", WORKS, REDUCER | {"apply=owed": "apply=owed, version=2"}),
     Change("New version of a read model", WORKS, READ_MODEL | {"reset=TABLES": "reset=TABLES, version=2"}),
-    Change("Type in `on=` before its events", WORKS, APPEND_PREORDERS, after=(DECLARE_PREORDERS, INVOICE_PREORDERS)),
+    Change(
+        "Type in a reaction before its events", WORKS, APPEND_PREORDERS, after=(DECLARE_PREORDERS, INVOICE_PREORDERS)
+    ),
 ]

@@ -133,7 +133,7 @@ def fulfil(order: Order) -> None:
     mail(order.stream, "thanks")
 
 
-@app.handler(on=Placed, name="invoice", start="beginning")
+@app.reaction(Placed, name="invoice", start="beginning")
 def invoice(event: Committed[Placed]) -> None:
     account(event.stream, "invoice", total(event.operation))
 

@@ -58,7 +58,7 @@ def create_app(path: str, clock: ManualClock, cards: FakeProvider) -> App:
     def charge(order: str) -> str:
         return cards.deliver(current_attempt().key)
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def fulfil(event: Committed[Placed]) -> None:
         reserved = []
         try:
@@ -72,7 +72,7 @@ def create_app(path: str, clock: ManualClock, cards: FakeProvider) -> App:
         charge(event.stream)
         app.journal.execute(close, event.stream, "paid")
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     async def expire(event: Committed[Placed]) -> None:
         await app.sleep_async("deadline", 86_400)
         await app.journal_async.execute(close, event.stream, "expired")

@@ -49,7 +49,7 @@ class Service:
             location, operation=Refund | Note, state=total, authorize=lambda actor, *_: actor == "admin"
         )
 
-        @app.handler(on=Refund, name="pay")
+        @app.reaction(Refund, name="pay")
         def pay(event: Committed[Refund]) -> None:
             self.paid.append((event.stream, event.op_id, event.operation.cents))
 

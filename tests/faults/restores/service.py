@@ -140,7 +140,7 @@ class Service:
                 else:
                     refund(order)
 
-        @app.handler(on=Chained, name="forward", start="beginning")
+        @app.reaction(Chained, name="forward", start="beginning")
         def forward(event: Committed[Chained]) -> None:
             order = event.operation.order
             send(order)
@@ -152,7 +152,7 @@ class Service:
             app.journal.execute(follow_up, order, stamp)
             provider.reach(order.then("follow"), "kill-handler")
 
-        @app.handler(on=Placed, name="finish", start="beginning")
+        @app.reaction(Placed, name="finish", start="beginning")
         def finish(event: Committed[Placed]) -> None:
             order = event.operation.order
             deliver = follow if order.action == "follow" else send

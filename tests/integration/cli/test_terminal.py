@@ -291,11 +291,11 @@ def reacted(tmp_path: Path) -> Path:
     def push() -> None:
         raise ConnectionError("503")
 
-    @service.handler(on=Booked)
+    @service.reaction(Booked)
     def confirm(event: journal.Committed[Booked]) -> None:
         mail(event.operation.guest)
 
-    @service.handler(on=Booked)
+    @service.reaction(Booked)
     def notify(event: journal.Committed[Booked]) -> None:
         push()
 

@@ -378,7 +378,7 @@ def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
         @app.effect
         async def send(op_id: str) -> None: ...
 
-        @app.handler(on=Deposit)
+        @app.reaction(Deposit)
         async def mail(event: Committed[Deposit]) -> None:
             await send(event.op_id)
 
@@ -392,7 +392,7 @@ def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
 def test_relay_does_not_keep_reading_the_jobs_of_a_backlog(postgres_url: str, counts: Counter[str]) -> None:
     text = "x" * 5_000
     with contextlib.closing(journal.App(postgres_url, operation=Note)) as app:
-        app.handler(on=Note, name="mail")(lambda _: None)
+        app.reaction(Note, name="mail")(lambda _: None)
         app.journal.append_all("notes", [(str(number), Note(text)) for number in range(100)])
         app.recover()
         counts.clear()
@@ -408,7 +408,7 @@ def test_reactions_share_a_commit_once_they_have_caught_up(
     commits = []
     with contextlib.closing(journal.App(new_postgres_url(), operation=Deposit)) as app:
         for name in "abc":
-            app.handler(on=Deposit, name=name, start="beginning")(lambda _: None)
+            app.reaction(Deposit, name=name, start="beginning")(lambda _: None)
             Admin(app.journal).pause("handler", name, actor="test", reason="count only the relay")
             app.journal.append("account", Deposit(1), op_id=f"before-{name}")
             app.recover()

@@ -43,7 +43,7 @@ def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url:
     def mail(number: int) -> None:
         mailed.append(number)
 
-    @app.handler(on=Booked)
+    @app.reaction(Booked)
     def confirm(event: journal.Committed[Booked]) -> None:
         mail(event.operation.number)
 

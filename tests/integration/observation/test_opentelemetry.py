@@ -240,7 +240,7 @@ def test_reaction_links_to_the_traceparent_of_its_event(tmp_path: Path, telemetr
     logger = telemetry.logger()
     with contextlib.closing(journal.App(tmp_path / "journal", operation=Placed, logger=logger, concurrency=1)) as app:
         logger.trace_jobs(app)
-        app.handler(name="pay", on=Placed)(lambda _: None)
+        app.reaction(Placed, name="pay")(lambda _: None)
         for number, metadata in enumerate([{"traceparent": f"00-{1:032x}-{7:016x}-01"}, {}, {"traceparent": "bad"}]):
             app.journal.append("orders", Placed(5), op_id=str(number), metadata=metadata)
         app.recover()

@@ -14,4 +14,9 @@ class Edit(NamedTuple):
     new: str
 
 
-EDITS: dict[str, list[Edit]] = {}
+EDITS: dict[str, list[Edit]] = {
+    "v0.7": [
+        Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),
+        Edit("service.py", "@app.handler(on=Confirmed | Closed,", "@app.reaction(Confirmed | Closed,"),
+    ],
+}

@@ -30,7 +30,7 @@ def test_no_crash_loses_or_repeats_the_job_of_an_event() -> None:
     def send(event: Committed[Placed]) -> None:
         mailer.deliver(current_attempt().key)
 
-    @app.handler(on=Placed)
+    @app.reaction(Placed)
     def mail(event: Committed[Placed]) -> None:
         send(event)
 

@@ -187,6 +187,27 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
     _ = next(j.read(types=Receipt)).operation.numbers  # type: ignore[attr-defined]  # misspelled field
 
 
+def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
+    @app.reaction(Receipt, ordered_by=lambda event: assert_type(event.operation, Receipt).number)
+    def mail(event: journal.Committed[Receipt]) -> str:
+        return event.operation.number
+
+    @app.reaction(Receipt | Voided)
+    async def count(event: journal.Committed[Receipt | Voided]) -> int:
+        return event.sequence
+
+    def void(event: journal.Committed[Voided]) -> None: ...
+
+    assert_type(mail.job(event).result(), str)
+    assert_type(count.job(event).result(), int)
+    app.reaction(Receipt, name="either")(count_either)
+    app.reaction(Receipt)(void)  # type: ignore[arg-type]  # the function takes another class
+
+
+def count_either(event: journal.Committed[Receipt | Voided]) -> int:
+    return event.sequence
+
+
 def issue(tx: journal.Transaction, till: str, number: int) -> None:
     assert_type(tx.load(tills.stream(till)), Till)
     _ = tx.load(tills.stream(till)).receipt  # type: ignore[attr-defined]  # misspelled field

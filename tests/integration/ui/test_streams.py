@@ -283,7 +283,7 @@ class Placed:
 
 def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None:
     with contextlib.closing(App(tmp_path / "journal", operation=Placed)) as app:
-        pay: Any = app.handler(name="pay", on=Placed)(lambda _: None)
+        pay: Any = app.reaction(Placed, name="pay")(lambda _: None)
         event = app.journal.append("order/1", Placed(5), op_id="placing")
         app.recover()
         with mounted(app.journal, allow_writes=True) as client:

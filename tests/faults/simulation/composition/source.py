@@ -229,13 +229,15 @@ def _handler(application: Application, handler: Handler) -> str:
         parameter, get = "event: Committed", "lambda event: event.operation"
         body.insert(0, "    order = event.operation")
     options = _options(
-        on=handler.is_reaction and TRIGGERS[handler.name].__name__,
         limit=_uses(handler.limits, application, f"{get}.customer"),
         priority=handler.has_priority and f"{get}.priority",
         ordered_by=(handler.is_ordered or handler.is_debounced) and f"{get}.customer",
         debounce=handler.is_debounced and DEBOUNCE_SECONDS,
     )
-    return "\n".join([f"@app.handler({options})", f"{define} {handler.name}({parameter}) -> list:", *body])
+    decorator = f"@app.handler({options})"
+    if handler.is_reaction:
+        decorator = f"@app.reaction({TRIGGERS[handler.name].__name__}, {options})"
+    return "\n".join([decorator, f"{define} {handler.name}({parameter}) -> list:", *body])
 
 
 def _action(application: Application, action: Action, name: str) -> list[str]:
