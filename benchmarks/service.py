@@ -41,7 +41,7 @@ def _append(app: App, count: int) -> None:
 
 
 def _mailing_app(location: str) -> tuple[App, Any]:
-    app = App(location, operation=Placed, concurrency=SLOTS)
+    app = App(location, events=Placed, concurrency=SLOTS)
 
     @app.effect
     def send() -> float:
@@ -106,11 +106,11 @@ def _private_mib() -> float:
 
 def _memory_at(location: Path, marks: range) -> list[float]:
     samples: list[float] = []
-    with contextlib.closing(App(location, operation=Placed, concurrency=SLOTS)) as app:
+    with contextlib.closing(App(location, events=Placed, concurrency=SLOTS)) as app:
 
         @app.reaction(Placed, name="sample", start="beginning")
         def sample(event: Committed[Placed]) -> None:
-            if event.operation.number + 1 in marks:
+            if event.data.number + 1 in marks:
                 samples.append(_private_mib())
 
         with app.worker():
@@ -123,7 +123,7 @@ def _memory(options: measure.Options, _: Places) -> None:
     count = 100 if options.quick else 100_000
     marks = range(count // 5, count + 1, count // 5)
     location = options.disk / "memory"
-    with contextlib.closing(App(location, operation=Placed)) as app:
+    with contextlib.closing(App(location, events=Placed)) as app:
         _append(app, count)
     with ProcessPoolExecutor(1, SPAWN) as pool:  # Memory that this process has freed would hide any growth.
         samples = pool.submit(_memory_at, location, marks).result()
@@ -136,7 +136,7 @@ def _memory(options: measure.Options, _: Places) -> None:
 
 
 def _idle_percent(location: str, database: Path, seconds: float) -> float:
-    with contextlib.closing(App(location, operation=Placed)) as app:
+    with contextlib.closing(App(location, events=Placed)) as app:
         for number in range(10):
             app.reaction(Placed, name=f"reaction-{number}")(lambda _: None)
         for number in range(3):

@@ -63,12 +63,12 @@ def fill(app: journal.App, clock: ManualClock, database: pathlib.Path) -> None:
         lambda: sqlite3.connect(database), reset=["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
     )
     def sales(db: sqlite3.Connection, event: journal.Committed[Order]) -> None:
-        db.execute("INSERT INTO sales VALUES (?)", (event.operation.cents,))
+        db.execute("INSERT INTO sales VALUES (?)", (event.data.cents,))
 
     @app.reaction(Order)
     def fulfil(event: journal.Committed[Order]) -> None:
-        charge(event.operation)
-        send_receipt(event.operation)
+        charge(event.data)
+        send_receipt(event.data)
         app.sleep("cancellation-window", 240)
 
     for number in range(1000, 1200):
@@ -85,7 +85,7 @@ def start_stuck_consumer(j: journal.Journal, threads: ThreadPoolExecutor) -> Non
     failed = threading.Event()
 
     def invoices(event: journal.Committed[Order]) -> list[journal.Intent]:
-        if event.operation.number == 1187:
+        if event.data.number == 1187:
             failed.set()
             raise LookupError("no tax rate for the region 'XI'")
         return []
@@ -145,7 +145,7 @@ def main() -> None:
         tempfile.TemporaryDirectory() as directory,
         chromium() as browser,
         ThreadPoolExecutor() as threads,
-        contextlib.closing(journal.App(":memory:", operation=Order, clock=clock, concurrency=1)) as app,
+        contextlib.closing(journal.App(":memory:", events=Order, clock=clock, concurrency=1)) as app,
     ):
         fill(app, clock, pathlib.Path(directory) / "sales.db")
         start_stuck_consumer(app.journal, threads)

@@ -30,11 +30,11 @@ def reading(location: str, declare: Callable[[str], Any], count: int) -> Iterato
         started = time.process_time()
         found = list(opened.read())
         seconds = time.process_time() - started
-        if [each.operation for each in found] != events:
+        if [each.data for each in found] != events:
             raise RuntimeError(f"the events of {count} types did not read back equal")
         return seconds / EVENTS * 1e6
 
-    with journal.open(location, operation=Union[*types]) as opened:
+    with journal.open(location, events=Union[*types]) as opened:
         opened.append_all("stream", [(str(number), event) for number, event in enumerate(events)])
         read()  # Warm up.
         yield read

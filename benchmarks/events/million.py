@@ -124,7 +124,7 @@ def _rebuild_seconds(location: str, count: int, disk: Path) -> float:
     with tempfile.TemporaryDirectory(dir=disk) as directory, closing(journal.App(location)) as app:
         totals = Totals(directory)
         declare = app.read_model(totals.connect, reset=totals.reset, name="totals")
-        model = declare(lambda db, event: totals.apply(db, event.operation))
+        model = declare(lambda db, event: totals.apply(db, event.data))
         app.journal.head()  # Connect before the time starts.
         started = time.perf_counter()
         model.rebuild()

@@ -123,7 +123,7 @@ def _count_event(tx: journal.Transaction, stream: str, event: Any) -> None:
 def intents(send: Callable[[Any], object], committed: journal.Committed) -> list[journal.Intent]:
     """Return one effect, which sends the event."""
     key = committed.effect_key("send")
-    return [journal.Intent(key, run=lambda: send(committed.operation), reconcile=lambda _: None)]
+    return [journal.Intent(key, run=lambda: send(committed.data), reconcile=lambda _: None)]
 
 
 class JournalStore(Store):
@@ -152,10 +152,10 @@ class JournalStore(Store):
         return int(loaded.state)
 
     def read(self, stream: str) -> list[Any]:
-        return [committed.operation for committed in self._journal.read(stream)]
+        return [committed.data for committed in self._journal.read(stream)]
 
     def read_all(self) -> list[Any]:
-        return [committed.operation for committed in self._journal.read()]
+        return [committed.data for committed in self._journal.read()]
 
     def rebuild(self, stream: str) -> list[Any]:
         return list(self._journal.load(stream).state)
@@ -176,7 +176,7 @@ class JournalStore(Store):
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         def apply_page(page: list[journal.Committed]) -> None:
             for committed in page:
-                apply(committed.operation)
+                apply(committed.data)
             self._checkpoint = page[-1].position
 
         return self._running(
@@ -192,10 +192,10 @@ class JournalStore(Store):
         self._journal = journal.open(self._location)
 
     def follow(self) -> Iterator[Any]:
-        return (committed.operation for committed in self._journal.follow(after=0))
+        return (committed.data for committed in self._journal.follow(after=0))
 
     def read_page(self, after: int) -> list[tuple[int, Any]]:
-        return [(each.position, each.operation) for each in self._journal.read(after=after, limit=PAGE_EVENTS)]
+        return [(each.position, each.data) for each in self._journal.read(after=after, limit=PAGE_EVENTS)]
 
     def create_streams(self, streams: Sequence[str], events: Sequence[Any]) -> None:
         self._journal.append_across(
@@ -209,7 +209,7 @@ class JournalStore(Store):
     @cached_property
     def _app(self) -> journal.App:
         self._journal.close()  # A process can open a directory only once.
-        app = self._resources.enter_context(closing(journal.App(self._location, operation=dict)))
+        app = self._resources.enter_context(closing(journal.App(self._location, events=dict)))
         self._journal = app.journal
         return app
 
@@ -220,7 +220,7 @@ class JournalStore(Store):
 
         @self._app.reaction(dict, name="react", start="beginning")
         def react(committed: journal.Committed) -> None:
-            mail(committed.operation)
+            mail(committed.data)
 
     def use_read_model(self, report: Callable[[Any], object]) -> Totals:
         totals = Totals(self._location)
@@ -237,8 +237,8 @@ class JournalStore(Store):
 
         @self._app.read_model(borrow, reset=totals.reset)
         def count(db: Any, committed: journal.Committed) -> None:
-            totals.apply(db, committed.operation)
-            applied.append(committed.operation)
+            totals.apply(db, committed.data)
+            applied.append(committed.data)
 
         return totals
 

@@ -41,7 +41,7 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             location = str(Path(location, "journal"))
 
         bookings = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
-        app = App(location, operation=Booked, state=bookings, concurrency=load.THREADS)
+        app = App(location, events=Booked, state=bookings, concurrency=load.THREADS)
         stack.callback(app.close)
         uncommitted: list[int] = []
 
@@ -58,12 +58,12 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
 
         @app.reaction(Booked)
         def confirm(event: Committed[Booked]) -> None:
-            mail(event.operation.number)
+            mail(event.data.number)
 
         @app.read_model(connect, reset=["DROP TABLE IF EXISTS guests", load.CREATE_TABLE])
         def guests(db: Any, event: Committed[Booked]) -> None:
-            db.execute(insert, (event.operation.number,))
-            uncommitted.append(event.operation.number)
+            db.execute(insert, (event.data.number,))
+            uncommitted.append(event.data.number)
 
         with app.worker():
             yield lambda number: app.journal.execute(_book, number, key=str(number))

@@ -19,7 +19,7 @@ class Sold:
 def test_check_reports_changed_events_unless_they_are_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with journal.open(tmp_path) as j:
         j.append_all("sales", [("1", {"discount": 500}), ("2", {"discount": 100})])
-    monkeypatch.setitem(sys.modules, "sales", SimpleNamespace(app=journal.App(tmp_path, operation=Sold)))
+    monkeypatch.setitem(sys.modules, "sales", SimpleNamespace(app=journal.App(tmp_path, events=Sold)))
     monkeypatch.setattr(sys, "path", sys.path.copy())
 
     result = run("check", "sales:app")
@@ -31,8 +31,8 @@ def test_check_reports_changed_events_unless_they_are_left_out(tmp_path: Path, m
 
 
 def test_added_field_gets_a_note_that_does_not_fail_the_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    journal.open(tmp_path, operation=make_dataclass("Sold", [])).close()
-    monkeypatch.setitem(sys.modules, "sales", SimpleNamespace(app=journal.App(tmp_path, operation=Sold)))
+    journal.open(tmp_path, events=make_dataclass("Sold", [])).close()
+    monkeypatch.setitem(sys.modules, "sales", SimpleNamespace(app=journal.App(tmp_path, events=Sold)))
     monkeypatch.setattr(sys, "path", sys.path.copy())
 
     result = run("check", "sales:app")

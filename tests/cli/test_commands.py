@@ -34,7 +34,7 @@ def test_log_prints_operations_as_json(tmp_path: Path) -> None:
 
     line = run("log", tmp_path / "journal").stdout
 
-    assert r'operation={"note":"\u001b[2Jhi","paid":true}' in line
+    assert r'data={"note":"\u001b[2Jhi","paid":true}' in line
     assert "op_id=order-1" in line
 
 
@@ -393,5 +393,5 @@ def test_log_prints_every_record_as_json(path: Path) -> None:
     entries = run_json("log", path)
 
     assert run_json("store", "stats", path)[0]["head"] == len(entries)
-    assert entries[1]["operation"] == {"order": 2}
+    assert entries[1]["data"] == {"order": 2}
     assert {entry["kind"] for entry in entries} == {"operation", "durability/effect", "durability/step"}

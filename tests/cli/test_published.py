@@ -19,7 +19,7 @@ def test_values_are_not_logged_and_survive_a_rebuild_and_a_move(tmp_path: Path) 
 
         export.submit("a", id="a")
         app.recover()
-        app.journal.rebuild()
+        app.journal.reindex()
 
     assert log.read_text().count("value_published") == 3
     assert "/for-ann" not in log.read_text()

@@ -194,7 +194,7 @@ def test_imported_time_is_not_taken_for_the_time_of_the_backup(app: App, is_eras
 
     at = datetime.now(UTC) if is_erased else datetime(2020, 1, 1, tzinfo=UTC)
     app.journal.append("a", 1, op_id="1")
-    app.journal.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "operation": 1}])
+    app.journal.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
     app.journal.backup("copy")
     app.journal.recover(intents=intents)
 

@@ -26,7 +26,7 @@ VALID_ARGUMENTS: dict[str, Any] = {
     "arguments": 1,
     "events": [],
     "stream": "s",
-    "operation": 1,
+    "data": 1,
     "op_id": "1",
     "operations": [("1", 1)],
     "key": "k",
@@ -51,7 +51,7 @@ VALID_ARGUMENTS: dict[str, Any] = {
 }
 """Values for required parameters."""
 
-PAYLOAD_PARAMETERS = ("operation", "request")
+PAYLOAD_PARAMETERS = ("data", "request")
 """Parameters that take user data and raise their own error types."""
 
 EXCLUDED_METHODS = ("close",)

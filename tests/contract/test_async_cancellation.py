@@ -450,7 +450,7 @@ def test_handle_works_on_successive_loops(path: Path) -> None:
     async def use(a: AsyncJournal, n: int) -> Any:
         await a.append("s", n, op_id=str(n))
         await a.effect(make_key(n), run=make_run(n), reconcile=unused())
-        return [c.operation async for c in a.read()]
+        return [c.data async for c in a.read()]
 
     def make_key(n: int) -> Any:
         return ("k", n)

@@ -326,9 +326,9 @@ def test_corrupt_operation_error_has_position(corrupt_journal: Journal) -> None:
 
 
 def test_corrupt_operation_blocks_its_own_stream_only(corrupt_journal: Journal) -> None:
-    assert [c.operation for c in corrupt_journal.read("fine")] == ["third"]
+    assert [c.data for c in corrupt_journal.read("fine")] == ["third"]
     assert corrupt_journal.append("fine", "fourth", op_id="2").position == corrupt_journal.head()
-    assert [c.operation for c in corrupt_journal.read("fine")] == ["third", "fourth"]
+    assert [c.data for c in corrupt_journal.read("fine")] == ["third", "fourth"]
 
 
 def test_corrupt_effect_stops_recovery(corrupt_journal: Journal) -> None:

@@ -264,7 +264,7 @@ def test_conflict_error_does_not_show_the_proof_or_request(j: Journal) -> None:
 
 def test_rejected_value_is_not_quoted(open_journal: Callable[..., Journal], caplog: pytest.LogCaptureFixture) -> None:
     declared: Any = Literal["paid"]
-    j = open_journal(operation=declared)
+    j = open_journal(events=declared)
 
     with pytest.raises(journal.errors.InvalidOperationError) as append:
         j.append("s", "SECRET", op_id="1")

@@ -40,7 +40,7 @@ def test_reads_succeed_while_map_grows(open_journal: Callable[..., Journal]) -> 
     finished.set()
 
     assert all(reader.result() for reader in readers)
-    assert [len(c.operation) for c in j.read()] == [MIB] * 6
+    assert [len(c.data) for c in j.read()] == [MIB] * 6
 
 
 @pytest.mark.slow
@@ -79,7 +79,7 @@ def test_map_grows_until_max_size(small: Journal) -> None:
     count = fill(small)
 
     assert [c.sequence for c in small.read("filler")] == list(range(1, count + 1))
-    assert sum(len(c.operation) for c in small.read()) > MIB
+    assert sum(len(c.data) for c in small.read()) > MIB
     assert small.head() == count
 
 

@@ -82,7 +82,7 @@ def test_full_disk_rejects_writes_and_allows_reads(j: Journal, disk: Disk, free_
     assert [c.op_id for c in filler] == appended
     assert j.effect("before", run=unused(), reconcile=unused()) == Accepted("m-0", "run")
     for c in filler[-1:]:
-        again = j.append("filler", c.operation, op_id=c.op_id)
+        again = j.append("filler", c.data, op_id=c.op_id)
         assert isinstance(again, Committed)
         assert again.repeated
     assert list(j.verify()) == []
@@ -210,7 +210,7 @@ def test_recovery_raises_on_full_disk_and_resumes_without_duplicates(j: Journal,
     runs = [Stub("m"), Stub(lambda: fill_disk(j, disk) and "m"), Stub("m"), Stub("m")]
 
     def intents(committed: Any) -> list[Intent]:
-        return [Intent(committed.op_id, runs[committed.operation], unused())]
+        return [Intent(committed.op_id, runs[committed.data], unused())]
 
     with pytest.raises(JournalFullError):
         j.recover(intents=intents, stream="s")

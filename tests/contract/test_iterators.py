@@ -56,7 +56,7 @@ def test_cancelled_step_loses_no_item(path: Path) -> None:
 def test_iterator_does_not_end_quietly_after_an_error(path: Path) -> None:
     with journal.open(path) as j:
         j.append("s", "text", op_id="1")
-    with journal.open(path, operation=int) as j:
+    with journal.open(path, events=int) as j:
         for items in [j.read(), j.follow(after=0)] * 2:
             with pytest.raises(JournalError):
                 next(items)

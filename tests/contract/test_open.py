@@ -142,7 +142,7 @@ def do_nothing(tx: object) -> None:
 METHODS: dict[str, Callable[[Journal], Any]] = {
     "append": lambda j: j.append("s", 1, op_id="1"),
     "append_all": lambda j: j.append_all("s", [("1", 1)]),
-    "import_events": lambda j: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
+    "import_events": lambda j: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
     "append_across": lambda j: j.append_across([("s", "1", 1)]),
     "execute": lambda j: j.execute(do_nothing, key="1"),
     "find": lambda j: j.find("s", "1"),
@@ -313,11 +313,11 @@ def test_only_one_concurrent_open_succeeds(open_journal: Callable[..., Journal],
 def test_open_iterators_do_not_block_writes(j: Journal) -> None:
     j.append_all("s", [(str(index), index) for index in range(3)])
     readers = [iter(j.read()) for _ in range(500)]
-    first = [next(reader).operation for reader in readers]
+    first = [next(reader).data for reader in readers]
     j.append("s", 3, op_id="3")
 
     assert first == [0] * 500
-    assert all(next(reader).operation == 1 for reader in readers)
+    assert all(next(reader).data == 1 for reader in readers)
     assert accept(j, "k") == Accepted("proof", "run")
 
 
@@ -430,7 +430,7 @@ def test_journal_is_shared_with_other_processes(j: Journal, start_peer: Callable
     mine = j.append("mine", "mine", op_id="1").position
 
     assert (theirs, mine) == (1, 2)
-    assert [c.operation for c in j.read()] == ["theirs", "mine"]
+    assert [c.data for c in j.read()] == ["theirs", "mine"]
     assert j.cursor("theirs") == 1
     peer.finish()
 

@@ -36,7 +36,7 @@ def do_nothing(tx: object) -> None:
 
 WRITES: dict[str, Callable[[Journal, Any], Any]] = {
     "append": lambda j, called: j.append("s", 2, op_id="2"),
-    "import_events": lambda j, called: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
+    "import_events": lambda j, called: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
     "append_across": lambda j, called: j.append_across([("s", "2", 2)]),
     "append_all": lambda j, called: j.append_all("s", [("2", 2)]),
     "execute": lambda j, called: j.execute(do_nothing, key="1"),
@@ -82,7 +82,7 @@ def test_settled_effects_are_returned(reader: Journal) -> None:
 
 
 def test_all_queries_work(reader: Journal) -> None:
-    assert [c.operation for c in reader.read()] == [{"n": 1}]
+    assert [c.data for c in reader.read()] == [{"n": 1}]
     assert reader.streams() == ["s"]
     assert [r.key for r in reader.effects()] == ["accepted", "failed", "open", "result", "uncertain"]
     assert [r.key for r in reader.unfinished()] == ["failed", "open"]
@@ -127,7 +127,7 @@ def test_reader_sees_what_another_process_writes(reader: Journal, start_peer: Ca
         position = peer.expect("written")["position"]
         assert (reader.head(), reader.cursor(command)) == (position, position)
 
-    assert [c.operation for c in reader.read("written")] == ["a", "b"]
+    assert [c.data for c in reader.read("written")] == ["a", "b"]
     peer.finish()
 
 

@@ -51,7 +51,7 @@ class Team:
 )
 def test_declared_secret_is_rejected_before_anything_runs(annotation: Any, location: str) -> None:
     with pytest.raises(TypeError, match="exclude=") as caught:
-        journal.open(":memory:", operation=annotation)
+        journal.open(":memory:", events=annotation)
     assert location in str(caught.value)
     with pytest.raises(TypeError, match="clear text"):
         journal.open(":memory:", state=Reducer(dict, lambda state, _: state, annotation))
@@ -85,7 +85,7 @@ def test_secret_argument_is_rejected_at_decoration_unless_excluded() -> None:
     ],
 )
 def test_undeclared_secret_is_rejected_with_its_path(annotation: Any, value: Any, location: str) -> None:
-    with journal.open(":memory:", operation=annotation) as j:
+    with journal.open(":memory:", events=annotation) as j:
         with pytest.raises(InvalidOperationError, match="exclude=") as caught:
             j.append("s", value, op_id="1")
         assert j.head() == 0
@@ -95,10 +95,10 @@ def test_undeclared_secret_is_rejected_with_its_path(annotation: Any, value: Any
 
 
 def test_field_that_pydantic_excludes_may_be_a_secret() -> None:
-    with journal.open(":memory:", operation=Session) as j:
+    with journal.open(":memory:", events=Session) as j:
         j.append("s", Session(parent=Session(token=None), token=None), op_id="1")
 
-        assert next(j.read()).operation.parent == Session(token=None)
+        assert next(j.read()).data.parent == Session(token=None)
 
 
 def test_request_may_have_a_secret_because_only_its_hash_is_stored() -> None:

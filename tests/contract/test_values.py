@@ -113,7 +113,7 @@ def test_cursor_is_stored_as_an_int(j: Journal, route: str) -> None:
 
     assert first == later == position
     assert accept(j, "bound", request={"head": 1}) == Accepted("proof", "run")
-    assert [c.operation for c in j.read()] == [{"head": 0}]
+    assert [c.data for c in j.read()] == [{"head": 0}]
 
 
 class Measured(msgspec.Struct):
@@ -121,7 +121,7 @@ class Measured(msgspec.Struct):
 
 
 def test_nan_never_becomes_none(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(operation=Measured)
+    j = open_journal(events=Measured)
 
     with pytest.raises(InvalidOperationError, match=r"\$\.at is nan"):
         j.append("s", Measured(float("nan")), op_id="1")
@@ -309,7 +309,7 @@ def test_operation_and_request_may_have_128_levels(j: Journal) -> None:
     j.append("s", nested(128), op_id="1")
     accept(j, "k", request=nested(128))
 
-    assert [c.operation for c in j.read()] == [nested(128)]
+    assert [c.data for c in j.read()] == [nested(128)]
     assert accept(j, "k", request=nested(128)) == Accepted("proof", "run")
 
 
@@ -361,12 +361,12 @@ def test_state_that_would_lose_its_key_type_is_rejected(open_journal: Callable[.
 def test_untagged_union_keeps_classes_with_the_same_fields_apart(open_journal: Callable[..., Journal]) -> None:
     events: list[Event] = [Plain("1"), Ordered(id="1"), Shipped("1")]
     reducer: Any = Reducer(list, lambda state, event: [*state, event], list[Event])
-    with open_journal(operation=Event, state=reducer) as j:
+    with open_journal(events=Event, state=reducer) as j:
         j.append_all("s", list(zip("abc", events, strict=True)))
-        assert [committed.operation for committed in j.read()] == events
+        assert [committed.data for committed in j.read()] == events
         j.compact("s", j.head())
 
-    j = open_journal(operation=Event, state=reducer)
+    j = open_journal(events=Event, state=reducer)
     assert j.load("s").state == events
     assert j.append("s", Plain("1"), op_id="a").repeated
     with pytest.raises(IdentityConflictError):
@@ -374,24 +374,24 @@ def test_untagged_union_keeps_classes_with_the_same_fields_apart(open_journal: C
 
 
 def test_upcast_converts_a_removed_member_of_an_untagged_union(open_journal: Callable[..., Journal]) -> None:
-    with open_journal(operation=Event) as j:
+    with open_journal(events=Event) as j:
         j.append("s", Plain("1"), op_id="a")
-    with open_journal(operation=Ordered | Shipped) as j, pytest.raises(InvalidOperationError):
+    with open_journal(events=Ordered | Shipped) as j, pytest.raises(InvalidOperationError):
         list(j.read())
 
-    j = open_journal(operation=Ordered | Shipped, upcast={"Plain": lambda old: Shipped(old["id"])})
-    assert [committed.operation for committed in j.read()] == [Shipped("1")]
+    j = open_journal(events=Ordered | Shipped, upcast={"Plain": lambda old: Shipped(old["id"])})
+    assert [committed.data for committed in j.read()] == [Shipped("1")]
 
 
 def test_hooks_apply_to_operations_states_results_and_requests(open_journal: Callable[..., Journal]) -> None:
     third = Fraction(1, 3)
     reducer = Reducer(Fraction, operator.add, Fraction)
-    j = open_journal(operation=Fraction, state=reducer, enc_hook=str, dec_hook=lambda cls, text: cls(text))
+    j = open_journal(events=Fraction, state=reducer, enc_hook=str, dec_hook=lambda cls, text: cls(text))
 
     j.append("s", third, op_id="a")
     j.run_effect("k", lambda: third, returns=Fraction, request=third)
 
-    assert next(j.read()).operation == j.load("s").state == third
+    assert next(j.read()).data == j.load("s").state == third
     assert j.run_effect("k", unused(), returns=Fraction, request=third) == third
     with pytest.raises(EffectConflictError):
         j.run_effect("k", unused(), request=2 * third)
@@ -406,13 +406,13 @@ def test_equal_decimals_are_one_request(j: Journal) -> None:
 
 
 def test_operation_keeps_its_spelling_but_a_resend_may_differ(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(operation=dict[str, decimal.Decimal])
+    j = open_journal(events=dict[str, decimal.Decimal])
     sent = {"z": decimal.Decimal("10.50"), "a": decimal.Decimal(1)}
     resent = {"a": decimal.Decimal("1.0"), "z": decimal.Decimal("10.5")}
     j.append("s", sent, op_id="a")
 
     assert j.append("s", resent, op_id="a").repeated
-    assert repr(next(j.read()).operation) == repr(sent)
+    assert repr(next(j.read()).data) == repr(sent)
     j.compact("s", 1)
     assert j.append("s", resent, op_id="a").repeated
 

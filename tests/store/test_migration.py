@@ -106,7 +106,7 @@ def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, method: str) 
         assert (list(j.verify()), j.restored() is not None) == ([], method == "restore")
         assert j.effect(TUPLE_KEY, run=unused(), request=REQUEST) == Accepted({"id": "m-1"}, "run")
         assert j.append("compacted", {"b": 2, "a": 1}, op_id="1").repeated
-        assert [(each.epoch, each.operation) for each in j.read("reset-é")] == [(2, "new")]
+        assert [(each.epoch, each.data) for each in j.read("reset-é")] == [(2, "new")]
         with pytest.raises(journal.errors.EffectPrunedError):
             j.record("pruned")
 

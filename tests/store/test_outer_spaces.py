@@ -52,7 +52,7 @@ def test_json_from_a_hook_is_stored_without_outer_spaces(tmp_path: Path) -> None
         "enc_hook": lambda value: msgspec.Raw(f' "{value}"\n'),
         "dec_hook": lambda cls, text: cls(text),
     }
-    with journal.open(tmp_path, operation=Fraction, **hooks) as j:
+    with journal.open(tmp_path, events=Fraction, **hooks) as j:
         j.append("shares", Fraction(1, 3), op_id="1")
     assert b',"1/3",' in (tmp_path / "data.mdb").read_bytes()
 

@@ -27,7 +27,7 @@ def statements(event: Committed) -> list[str]:
     return [
         f"INSERT INTO shop_cart (id, total) VALUES ({cart}, 0) ON CONFLICT DO NOTHING",
         f"UPDATE shop_cart SET total = total + (SELECT coalesce(sum(cents), 0) FROM {items}) WHERE id = {cart}",
-        *changes[event.operation],
+        *changes[event.data],
     ]
 
 

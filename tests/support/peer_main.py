@@ -209,7 +209,7 @@ def look(path: str, *, provider: str, options: dict[str, Any] | None = None) -> 
     """Report the contents of the journal, or the error from opening it."""
     try:
         with journal.open(path, **(options or {})) as j:
-            operations = [[c.stream, c.sequence, c.position, c.operation] for c in j.read()]
+            operations = [[c.stream, c.sequence, c.position, c.data] for c in j.read()]
             records = [[r.key, r.phase, r.attempts, r.proof] for r in j.effects()]
             report("looked", head=j.head(), operations=operations, records=records)
     except (JournalError, OSError) as error:
@@ -255,7 +255,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "cursor": lambda: j.cursor("c"),
         "backup": lambda: j.backup(f"{path}.copy"),
         "vacuum": j.vacuum,
-        "rebuild": j.rebuild,
+        "reindex": j.reindex,
         "restored": j.restored,
         "confirm_restored": j.confirm_restored,
         "read, from before": lambda: list(operations),
@@ -274,7 +274,7 @@ def fork_use(path: str, *, provider: str) -> None:
             sys.exit(4)
         report("child", method=name, status=_exit_status(child))
         j.append("s", name, op_id=name)
-    report("parent", head=j.head(), operations=[c.operation for c in j.read()])
+    report("parent", head=j.head(), operations=[c.data for c in j.read()])
     j.close()
 
 
@@ -289,7 +289,7 @@ def fork_open(path: str, *, provider: str) -> None:
         sys.exit(3)
     status = _exit_status(child)
     j.append("s", "after", op_id="after")
-    report("parent", status=status, operations=[c.operation for c in j.read()])
+    report("parent", status=status, operations=[c.data for c in j.read()])
     j.close()
 
 
@@ -321,8 +321,8 @@ def fork_busy(path: str, *, provider: str) -> None:
         statuses.append(_exit_status(child))
     stop.set()
     thread.join()
-    operations = [c.operation for c in j.read("child")]
-    parents = [c.operation for c in j.read("parent")] == list(range(1, counts[0] + 1))
+    operations = [c.data for c in j.read("child")]
+    parents = [c.data for c in j.read("parent")] == list(range(1, counts[0] + 1))
     report("parent", statuses=statuses, operations=operations, is_whole=parents)
     j.close()
 
@@ -358,7 +358,7 @@ def fork_and_replace(path: str, *, provider: str) -> None:
 
     def replace(index: int) -> None:
         try:
-            (j.vacuum if index % 2 else j.rebuild)()
+            (j.vacuum if index % 2 else j.reindex)()
         except journal.errors.JournalBusyError as error:  # the child has it open
             rejected.append(error)
 
@@ -378,7 +378,7 @@ def fork_and_replace(path: str, *, provider: str) -> None:
             os._exit(3)
         statuses.append(_exit_status(child))
         thread.join()
-    operations = [c.operation for c in j.read("child")]
+    operations = [c.data for c in j.read("child")]
     report("parent", statuses=statuses, operations=operations, findings=len(list(j.verify())), rejected=len(rejected))
     j.close()
 

@@ -45,7 +45,7 @@ class Receipts:
         """Run the consumer. It is stuck after one failure, and then waits for an hour."""
         retry = journal.Retry(attempts=1, initial=3_600, maximum=3_600)
         offset = weeks_ago * _WEEK_NANOSECONDS
-        with journal.open(self.location, operation=str, clock=lambda: time.time_ns() - offset) as j:
+        with journal.open(self.location, events=str, clock=lambda: time.time_ns() - offset) as j:
             call = BackgroundCall(lambda: j.consume(self.name, intents=self._intents, start="beginning", retry=retry))
             wait_until(lambda: j.cursors() and status_of(j).is_running)
             yield j
@@ -71,14 +71,14 @@ class Receipts:
 
     def _intents(self, event: journal.Committed) -> list[journal.Intent]:
         def mail() -> None:
-            if event.operation in self.refused:
+            if event.data in self.refused:
                 raise journal.NotPerformed("550 no such mailbox")
-            self.done.append(f"mail {event.operation}")
-            if event.operation == "slow":
+            self.done.append(f"mail {event.data}")
+            if event.data == "slow":
                 raise TimeoutError("no answer")
 
         def ship() -> None:
-            self.done.append(f"ship {event.operation}")
+            self.done.append(f"ship {event.data}")
 
         return [journal.Intent(event.effect_key(run.__name__), run=run, idempotent=False) for run in (mail, ship)]
 

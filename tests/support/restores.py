@@ -26,7 +26,7 @@ class Shop:
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
         stack.callback(logger.handlers.clear)  # A closed handler would open its file again.
         self.clock = ManualClock()
-        self.app = App(folder / "live", operation=Placed, grace=0, logger=logger, clock=self.clock)
+        self.app = App(folder / "live", events=Placed, grace=0, logger=logger, clock=self.clock)
         stack.callback(self.app.close)
         self.j = self.app.journal
         self.sent: list[str] = []

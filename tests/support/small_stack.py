@@ -58,7 +58,7 @@ def deep_values(depth: int) -> list[tuple[Any, Any]]:
 
 
 def assert_rejected(annotation: Any, value: Any) -> None:
-    with journal.open(":memory:", operation=annotation) as j:
+    with journal.open(":memory:", events=annotation) as j:
         with pytest.raises(journal.errors.InvalidOperationError, match="nested deeper"):
             j.append("s", value, op_id="1")
         with pytest.raises(TypeError, match="nested deeper"):
@@ -73,7 +73,7 @@ def check_raw_json_and_the_limit() -> None:
             j.append("s", msgspec.Raw(b"[" * 900 + b"]" * 900), op_id="1")
         deepest = nest(lambda inner: {"a": inner}, 128)
         j.append("s", deepest, op_id="1")
-        assert j.run_effect("deepest", lambda: deepest, request={"argument": deepest}) == next(j.read()).operation
+        assert j.run_effect("deepest", lambda: deepest, request={"argument": deepest}) == next(j.read()).data
 
 
 if __name__ == "__main__":

@@ -292,8 +292,8 @@ def test_lossy_hook_is_rejected() -> None:
 
 @pytest.mark.parametrize("annotation", [Money, Box[list[Money]], Fee | Money, 7, "Fee"])
 def test_unsupported_type_raises_type_error(annotation: Any) -> None:
-    with pytest.raises(TypeError, match=r"^operation=.* cannot be stored"):
-        CODEC.of(annotation, "operation")
+    with pytest.raises(TypeError, match=r"^events=.* cannot be stored"):
+        CODEC.of(annotation, "events")
 
 
 @pytest.mark.parametrize("annotation", [Deposit, Fee, Entry])

@@ -75,12 +75,12 @@ def mail(address: str, subject: str, text: str) -> str:
 @app.reaction(Opened, permanent=EffectFailedError)
 def welcome(event: Committed[Opened]) -> None:
     name = event.stream.removeprefix(accounts.prefix)
-    mail(event.operation.email, f"Welcome {name}", "Your account is open.")
+    mail(event.data.email, f"Welcome {name}", "Your account is open.")
 
 
 @app.reaction(Debited, permanent=EffectFailedError)
 def receipt(event: Committed[Debited]) -> None:
-    debit = event.operation
+    debit = event.data
     mail(debit.receipt_to, f"Receipt {event.op_id}", f"You sent {-debit.cents} cents to {debit.target}.")
 
 
@@ -99,7 +99,7 @@ def connect() -> sqlite3.Connection:
 
 @app.read_model(connect, reset=TABLES)
 def statements(db: sqlite3.Connection, event: Committed[Event]) -> None:
-    line = (event.stream, event.position, event.op_id, event.operation.cents)
+    line = (event.stream, event.position, event.op_id, event.data.cents)
     db.execute("INSERT INTO lines VALUES (?, ?, ?, ?)", line)
 
 

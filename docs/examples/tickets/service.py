@@ -31,7 +31,7 @@ async def find_charge() -> str | None:
 @app.reaction(Booked, name="take_payment", start="beginning")
 async def take_payment(event: Committed[Booked]) -> None:
     try:
-        receipt = await charge(event.stream, event.operation.card, event.operation.cents)
+        receipt = await charge(event.stream, event.data.card, event.data.cents)
     except EffectFailedError:
         await app.journal_async.execute(settle, event.stream, Declined())
     else:
@@ -40,11 +40,11 @@ async def take_payment(event: Committed[Booked]) -> None:
 
 @app.read_model(ReadModelSession, reset=[Sale], version=2)
 async def sales(db: AsyncSession, event: Committed[Event]) -> None:
-    match event.operation:
+    match event.data:
         case Booked(seats=seats):
             sale = Sale(booking=event.stream, seats=seats, status="booked")
             sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)  # `at` is in nanoseconds.
             db.add(sale)
         case Paid() | Declined():
             sale = await db.get_one(Sale, event.stream)
-            sale.status = event.operation.type
+            sale.status = event.data.type

@@ -26,7 +26,7 @@ class _Row(msgspec.Struct, frozen=True):
     stream: Any
     op_id: Any
     at: int | Annotated[datetime, msgspec.Meta(tz=True)]
-    operation: Any
+    data: Any
     actor: Any = ""
     metadata: Any = None
 
@@ -58,7 +58,7 @@ def _encode(hooks: Hooks, row: _Row, now: int) -> NewOperation:
         stream,
         op_id,
         check_name(row.actor, "actor", ACTOR_BYTES_MAX, empty=True),
-        encode_operation(hooks.schema, stream, op_id, row.operation),
+        encode_operation(hooks.schema, stream, op_id, row.data),
         hooks.schema,
         may_be_job=False,
         metadata=encode_imported(row.metadata, now),

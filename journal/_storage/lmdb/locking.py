@@ -94,7 +94,7 @@ def retry_while_busy(attempt: Callable[[], T], seconds: float) -> T:
 def share_handle_lock(directory: str, owners_descriptor: int) -> None:
     """Lock the first byte of the owners file in shared mode, which keeps the data file from being replaced."""
     if not lock_byte(owners_descriptor, 0, SHARED):
-        reason = "another process is replacing the data file (vacuum, rebuild or move)"
+        reason = "another process is replacing the data file (vacuum, reindex or move)"
         raise JournalBusyError(directory, None, reason, "retry when it has finished")
 
 

@@ -1,4 +1,4 @@
-"""Vacuum and rebuild, which replace the data file.
+"""Vacuum and reindex, which replace the data file.
 
 The new file is written, verified and flushed next to the old one, and then renamed over it. A crash leaves one of the
 two, with the same records. No other process may have the journal open.
@@ -22,7 +22,7 @@ from journal._support import files, system
 from journal.errors import CorruptRecordError
 
 _GROWTH_MAX: Final = 4
-"""The size of the new map as a multiple of the old file. A rebuild fills pages less densely."""
+"""The size of the new map as a multiple of the old file. Reindexing fills pages less densely."""
 
 
 def replace(old: Environment, fill: Callable[[Environment, Environment], None]) -> int:

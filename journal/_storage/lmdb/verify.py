@@ -69,7 +69,7 @@ class _Verifier(Verifier):
     def _check_index_rows(self, rows: list[Item]) -> list[Finding]:
         """Subtract index rows from `balance`, and report the records beyond the log's end that they point to."""
         self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
-        # If the log has lost its end, `rebuild` would forget those records, so this is not a wrong index.
+        # If the log has lost its end, `reindex` would forget those records, so this is not a wrong index.
         places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
         return [Finding("log", place, _store.MISSING) for place in places if place > self.position]
 

@@ -67,7 +67,7 @@ def get_app() -> App:
 @overload
 def submit(
     handler: Handler[T, Any, R],
-    operation: T,
+    data: T,
     *,
     id: str | UUID,
     delay: float | timedelta | datetime | None = None,
@@ -83,7 +83,7 @@ def submit(
 ) -> Job[R]: ...
 def submit(
     handler: Handler[Any, Any, R],
-    operation: Any = msgspec.UNSET,
+    data: Any = msgspec.UNSET,
     *,
     id: str | UUID,  # noqa: A002 - as in Handler.submit
     delay: float | timedelta | datetime | None = None,
@@ -103,7 +103,7 @@ def submit(
 
     Args:
         handler: The `@app.handler` function that the job runs.
-        operation: The handler's argument. Omit it if the handler has none.
+        data: The handler's argument. Omit it if the handler has none.
         id: Identifies the job, such as an order number.
         delay: Do not start the job before this much time has passed, in seconds or as a `timedelta`. It can also be a
             `datetime` with a time zone.
@@ -114,15 +114,15 @@ def submit(
     """
     connection = connections[using]
     if connection.get_autocommit():
-        return handler.submit(operation, id=id, delay=delay)
+        return handler.submit(data, id=id, delay=delay)
     opener = handler._opener  # noqa: SLF001 - private to users
     is_postgres = connection.vendor == "postgresql" and opener.get().handle.store.is_remote
     if is_postgres and settings.JOURNAL.get("OUTBOX", True):
-        return handler.submit(operation, id=id, delay=delay, connection=connection)
+        return handler.submit(data, id=id, delay=delay, connection=connection)
     job = handler.job(id)
     if _is_taken(job):  # Nothing is added, and a different value is refused while the transaction can roll back.
-        return handler.submit(operation, id=id, delay=delay)
-    apply_on_commit(opener, connection, handler._entries_for([(id, handler._input(operation))], delay))  # noqa: SLF001 - private to users
+        return handler.submit(data, id=id, delay=delay)
+    apply_on_commit(opener, connection, handler._entries_for([(id, handler._input(data))], delay))  # noqa: SLF001 - private to users
     return job
 
 

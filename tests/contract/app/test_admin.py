@@ -54,7 +54,7 @@ def test_attention_lists_low_level_effects_until_they_are_resolved() -> None:
         leave_open(j, "open")
         leave_failed(j, "failed")
         assert j.run_effect("running", lambda: admin.status().uncertain) == 2
-        assert [(each.op_id, each.operation) for each in admin.attention(prefix=("orders",))] == [("7", {"to": "bob"})]
+        assert [(each.op_id, each.data) for each in admin.attention(prefix=("orders",))] == [("7", {"to": "bob"})]
         assert [each.record.key for each in admin.attention(after="failed", limit=1)] == ["open"]
         for effect in admin.attention():
             admin.resolve(effect.record.key, Uncertain(), **BY)

@@ -57,7 +57,7 @@ def test_old_code_leaves_an_event_with_a_new_tag_and_its_job_to_new_code(
         @app.reaction(sold, name="fulfil", start="beginning")
         def fulfil(event: Committed[Any]) -> None:
             app.sleep("before-charge", 5)
-            charge(getattr(event.operation, field))
+            charge(getattr(event.data, field))
 
         return app
 

@@ -152,8 +152,8 @@ def test_input_can_change_once_its_jobs_have_finished(release: Release) -> None:
 
 
 def test_job_without_an_annotation_keeps_the_type_of_events_in_use(release: Release) -> None:
-    billing(release(operation=Order), Any).submit(Order(), id="1")
-    app = release(operation=Renamed)
+    billing(release(events=Order), Any).submit(Order(), id="1")
+    app = release(events=Renamed)
     billing(app, Any)
 
     with pytest.raises(TypeError, match="the event 'Order'"):
@@ -161,15 +161,15 @@ def test_job_without_an_annotation_keeps_the_type_of_events_in_use(release: Rele
 
 
 def test_release_that_is_refused_for_an_input_records_no_event(release: Release) -> None:
-    app = release(operation=struct("Sold"))
+    app = release(events=struct("Sold"))
     app.journal.append("sales", {}, op_id="1")
     billing(app, Order).submit(Order(), id="1")
-    app = release(operation=struct("Sold", coupon=(str, "")))
+    app = release(events=struct("Sold", coupon=(str, "")))
     billing(app, Renamed)
     with pytest.raises(TypeError, match="the input"):
         app.recover()
 
-    release(operation=struct("Sold", note=(str, ""))).recover()
+    release(events=struct("Sold", note=(str, ""))).recover()
 
 
 def test_renamed_field_of_a_result_is_reported_but_not_refused(release: Release) -> None:
@@ -196,7 +196,7 @@ def test_changed_default_is_reported_if_an_event_relies_on_it(
     release: Release, model: Any, was_always_stored: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     def deploy(**currency: Any) -> App:
-        return release(operation=model("Paid", price=model("Price", cents=int, **currency)))
+        return release(events=model("Paid", price=model("Price", cents=int, **currency)))
 
     if not was_always_stored:
         deploy().journal.append("ann", {"price": {"cents": 5}}, op_id="1")
@@ -210,7 +210,7 @@ def test_changed_default_is_reported_if_an_event_relies_on_it(
 
 def test_changed_default_of_an_omitted_field_is_reported(release: Release, caplog: pytest.LogCaptureFixture) -> None:
     def deploy(currency: str) -> App:
-        return release(operation=msgspec.defstruct("Paid", [("currency", str, currency)], omit_defaults=True))
+        return release(events=msgspec.defstruct("Paid", [("currency", str, currency)], omit_defaults=True))
 
     deploy("EUR").journal.append("ann", {}, op_id="1")
     app = deploy("USD")

@@ -59,7 +59,7 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(mailer: Mailer, 
 
     assert not is_stored(mailer.location)
     if isinstance(mailer.location, Path):
-        j.rebuild()
+        j.reindex()
     if how != "retention":
         assert admin.job("fulfil", "a").is_erased
     assert list(j.read("orders")) == []
@@ -187,7 +187,7 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_low_level_effects(mailer
 
         Admin(j).erase_stream("bob", **BY)
 
-        assert [each.operation for each in j.read()] == ["kept"]
+        assert [each.data for each in j.read()] == ["kept"]
         assert j.history(("bob", "unrelated"))[-1].proof == "proof"
         assert isinstance(j.append("bob", MARKER, op_id="1"), AlreadyCommitted)
         assert list(j.verify()) == []
@@ -207,7 +207,7 @@ def test_operation_of_a_stream_with_a_reducer_is_kept() -> None:
     with contextlib.closing(mailer.app):
         mailer.run("a")
         detail = mailer.admin.job("fulfil", "a")
-        assert detail.operation["text"] == "hello"
+        assert detail.data["text"] == "hello"
         with pytest.raises(JobConflictError):
             mailer.admin.erase("fulfil", "a", **BY)
 

@@ -20,7 +20,7 @@ DAY = 86_400
 
 def rows(count: int, size: int = 1) -> list[dict[str, Any]]:
     metadata = {"k": "x" * min(size, 16_376)}  # at most 16 KiB of JSON
-    fields = {"stream": "signups", "at": "2019-05-15T15:20:40Z", "operation": "x" * size, "metadata": metadata}
+    fields = {"stream": "signups", "at": "2019-05-15T15:20:40Z", "data": "x" * size, "metadata": metadata}
     return [fields | {"op_id": str(number)} for number in range(count)]
 
 

@@ -226,7 +226,7 @@ def test_diverged_job_shows_both_calls_until_the_change_is_accepted(collector: C
     assert detail.missing_call is not None
     assert detail.new_call is not None
     assert (detail.missing_call.name, detail.new_call.name) == ("charge", "debit")
-    assert detail.missing_call.arguments == detail.new_call.arguments == {"invoice": detail.operation}
+    assert detail.missing_call.arguments == detail.new_call.arguments == {"invoice": detail.data}
 
     assert admin.apply(admin.preview("retry"), accept_changes=True, **BY) == Applied(1, 0)
     collector.app.recover()

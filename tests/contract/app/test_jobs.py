@@ -205,7 +205,7 @@ def test_maintenance_keeps_what_an_unfinished_job_needs(service: Service) -> Non
             j.reset("orders")
         assert j.prune_effects(settled_before=service.clock() + 1) == 0
         if not j.path.startswith("postgresql://"):
-            j.rebuild()
+            j.reindex()
         service.recover(pause)
     assert (j.prune_effects(settled_before=service.clock()), j.compact("orders", 1), j.reset("orders")) == (2, 1, 2)
     new = handler.submit(1, id="a")

@@ -17,7 +17,7 @@ def test_kept_async_journal_shares_the_handle_and_opens_it_again(app: App) -> No
         async with events:
             await events.append("orders", "book", op_id="1")
         assert "closed" in repr(events)
-        assert [each.operation async for each in events.read()] == ["book"]
+        assert [each.data async for each in events.read()] == ["book"]
         await app.recover_async()
 
     asyncio.run(main())

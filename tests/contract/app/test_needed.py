@@ -57,7 +57,7 @@ def test_operation_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(col
 
     with pytest.raises(InvalidCompactionError, match="acknowledge"):
         j.compact("collect", j.head())
-    assert admin.duplicates()[0].effect.operation == {"id": "a", "customer": "ann"}
+    assert admin.duplicates()[0].effect.data == {"id": "a", "customer": "ann"}
 
     admin.acknowledge(key, **BY)
     assert j.compact("collect", j.head())

@@ -23,7 +23,7 @@ class Paid(msgspec.Struct, tag=True):
 
 
 TYPED: dict[str, Any] = {
-    "operation": Paid,
+    "events": Paid,
     "state": Reducer(int, lambda total, paid: total + paid.cents, int),
     "validate": lambda paid, _: paid.cents > 0,
     "authorize": lambda _actor, paid, _: paid.cents < 100,
@@ -55,12 +55,12 @@ def test_readers_of_all_streams_leave_out_jobs(app: App, path: Path) -> None:
     handler.submit("Ann", id="1")
     app.journal.append_all("ann", [(str(cents), {"type": "Paid", "cents": cents}) for cents in (1, 2)])
     app.close()
-    with journal.open(path, operation=Paid) as j:
-        assert [each.operation for each in j.read()] == [Paid(1), Paid(2)]
-        assert [each.operation for each in j.read(limit=1)] == [Paid(1)]
-        assert next(j.follow(after=0)).operation == Paid(1)
+    with journal.open(path, events=Paid) as j:
+        assert [each.data for each in j.read()] == [Paid(1), Paid(2)]
+        assert [each.data for each in j.read(limit=1)] == [Paid(1)]
+        assert next(j.follow(after=0)).data == Paid(1)
         assert j.streams() == ["ann"]
-        assert [each.operation for each in j.read("welcome")] == ["Ann"]
+        assert [each.data for each in j.read("welcome")] == ["Ann"]
         assert [entry.kind for entry in j.log(limit=2)] == ["private", "operation"]
 
 
@@ -106,7 +106,7 @@ def test_handler_without_annotation_gets_the_operation_type_and_upcasts(new_app:
     old = new_app()
     old.handler(name="refund")(lambda _: None)
     old.journal.append("refund", {"type": "PaidEuros", "euros": 2}, op_id="1")
-    app = new_app(operation=Paid, upcast={"PaidEuros": lambda old: Paid(old["euros"] * 100)})
+    app = new_app(events=Paid, upcast={"PaidEuros": lambda old: Paid(old["euros"] * 100)})
     refund: Any = app.handler(name="refund")(lambda paid: paid.cents)
     with pytest.raises(InvalidOperationError):
         refund.submit("Ann", id="2")
@@ -118,7 +118,7 @@ def test_handler_without_annotation_gets_the_operation_type_and_upcasts(new_app:
 def test_typed_handle_refuses_events_in_a_private_stream(new_app: NewApp, option: str) -> None:
     new_app().handler(name="refund")(ignore).submit({"type": "Paid", "cents": 1}, id="repeated")
     j = new_app(**{option: TYPED[option]}).journal
-    event = Paid(1) if option == "operation" else {"type": "Paid", "cents": 1}
+    event = Paid(1) if option == "events" else {"type": "Paid", "cents": 1}
     for op_id in ("repeated", "new"):
         with pytest.raises(ValueError, match="'refund' is private"):
             j.append("refund", event, op_id=op_id)
@@ -172,7 +172,7 @@ def test_app_with_checks_cannot_name_a_private_stream(new_app: NewApp) -> None:
 
 
 def test_later_handler_shares_the_jobs_of_a_private_stream(new_app: NewApp) -> None:
-    app = new_app(operation=Paid)
+    app = new_app(events=Paid)
     app.handler(welcome).submit("Ann", id="1")
     app.handler("welcome", name="audit", start="beginning")(welcome).submit("Bob", id="2")
     assert app.recover().completed == 4
@@ -194,7 +194,7 @@ def test_removal_of_jobs_ignores_a_cursor_of_all_streams_and_leaves_it_valid(new
     else:
         Admin(j).erase_stream("welcome", actor="operator", reason="request")
     handler.submit("Bob", id="2")
-    assert [each.operation for each in j.read()] == [Paid(1)]
+    assert [each.data for each in j.read()] == [Paid(1)]
     assert j.floor() == 0
 
 
@@ -206,7 +206,7 @@ def test_cursor_that_names_a_private_stream_protects_it(app: App) -> None:
         app.journal.compact("welcome", app.journal.head())
 
 
-@pytest.mark.parametrize("options", [{"operation": Paid}, TYPED], ids=["type", "hooks"])
+@pytest.mark.parametrize("options", [{"events": Paid}, TYPED], ids=["type", "hooks"])
 def test_retention_of_a_typed_app_deletes_jobs_but_no_events(new_app: NewApp, options: dict[str, Any]) -> None:
     clock = ManualClock()
     app = new_app(clock=clock, retention=60, **options)
@@ -218,4 +218,4 @@ def test_retention_of_a_typed_app_deletes_jobs_but_no_events(new_app: NewApp, op
     app.recover()
     assert list(app.jobs()) == []
     assert list(app.journal.read("welcome")) == []
-    assert [each.operation for each in app.journal.read()] == [Paid(1)]
+    assert [each.data for each in app.journal.read()] == [Paid(1)]

@@ -49,7 +49,7 @@ def new_app(path: Any, clock: Clock) -> Iterator[NewApp]:
     def create(location: Any = path, **options: Any) -> App:
         if apps:
             apps[-1].close()
-        apps.append(App(location, **{"operation": Placed | Paid | Expired, "clock": clock, **options}))
+        apps.append(App(location, **{"events": Placed | Paid | Expired, "clock": clock, **options}))
         return apps[-1]
 
     yield create
@@ -94,7 +94,7 @@ WRONG = make_dataclass("Placed", [("cents", str)])
 
 def append_foreign(path: Any, event: Any, stream: str = "order-0") -> Any:
     """Append an event as a program with other types would."""
-    with journal.open(path, operation=type(event) | Paid) as j:
+    with journal.open(path, events=type(event) | Paid) as j:
         return j.append(stream, event, op_id="foreign")
 
 
@@ -112,7 +112,7 @@ def test_failing_job_holds_up_no_other_event(new_app: NewApp) -> None:
 
     @app.reaction(Placed, retry=Retry(attempts=1))
     def share(event: Committed[Placed]) -> int:
-        return 100 // event.operation.cents
+        return 100 // event.data.cents
 
     events = app.journal.append_all("order-1", [("a", Placed(0)), ("b", Placed(5))])
     app.recover()
@@ -124,9 +124,9 @@ def test_failing_job_holds_up_no_other_event(new_app: NewApp) -> None:
     "options, expected",
     [
         ({}, ["other", "same"]),
-        ({"priority": lambda event: event.operation.cents}, ["other", "same"]),
+        ({"priority": lambda event: event.data.cents}, ["other", "same"]),
         ({"ordered_by": lambda event: event.stream}, ["other"]),
-        ({"ordered_by": lambda event: type(event.operation).__name__}, []),
+        ({"ordered_by": lambda event: type(event.data).__name__}, []),
     ],
 )
 def test_invalid_event_holds_up_only_jobs_that_may_be_ordered_after_it(
@@ -148,7 +148,7 @@ def test_invalid_event_holds_up_only_jobs_that_may_be_ordered_after_it(
 
 def test_unknown_type_is_reported_and_waits_for_newer_code(new_app: NewApp, path: Any) -> None:
     clock = ManualClock()
-    app = new_app(operation=Placed | Paid, clock=clock)
+    app = new_app(events=Placed | Paid, clock=clock)
     seen = record(app, Placed)
     reported: list[BaseException] = []
     app.on_error(lambda error, _: reported.append(error))
@@ -174,14 +174,14 @@ def test_unknown_type_is_reported_and_waits_for_newer_code(new_app: NewApp, path
 
 def test_event_whose_upcast_raised_is_handled_after_the_fix(new_app: NewApp, path: Any) -> None:
     append_foreign(path, Expired())
-    app = new_app(operation=Placed | Paid, upcast={"Expired": lambda old: Placed(old["cents"])})
+    app = new_app(events=Placed | Paid, upcast={"Expired": lambda old: Placed(old["cents"])})
     seen = record(app, Placed, start="beginning")
     app.journal.append("order-1", Placed(1), op_id="later")
     with pytest.raises(errors.InvalidOperationError, match="upcast"):
         app.recover()
     assert (list(app.jobs()), seen) == ([], [])
 
-    app = new_app(operation=Placed | Paid, upcast={"Expired": lambda _: Placed(0)})
+    app = new_app(events=Placed | Paid, upcast={"Expired": lambda _: Placed(0)})
     seen = record(app, Placed)
     app.recover()
     assert sorted(seen) == ["foreign", "later"]
@@ -189,11 +189,11 @@ def test_event_whose_upcast_raised_is_handled_after_the_fix(new_app: NewApp, pat
 
 def test_imported_events_are_passed_without_decoding(new_app: NewApp) -> None:
     history = [
-        {"stream": "old", "op_id": str(n), "at": "2020-01-01T00:00:00Z", "operation": event}
+        {"stream": "old", "op_id": str(n), "at": "2020-01-01T00:00:00Z", "data": event}
         for n, event in enumerate([Placed(1), Expired()], 1)
     ]
     new_app().journal.import_events(history)
-    app = new_app(operation=Placed | Paid)
+    app = new_app(events=Placed | Paid)
     seen = record(app, Placed, start="beginning")
     app.journal.append("order-1", Placed(1), op_id="new")
     app.recover()
@@ -216,7 +216,7 @@ def test_changed_types_park_unfinished_jobs_and_skip_passed_events(new_app: NewA
 
 
 def test_type_that_only_a_live_worker_lists_gets_a_job(empty_postgres_journal: str) -> None:
-    old, new = (App(empty_postgres_journal, operation=Placed | Paid) for _ in range(2))
+    old, new = (App(empty_postgres_journal, events=Placed | Paid) for _ in range(2))
     record(old, Placed)
     seen = record(new, Placed | Paid)
     with new.worker(handlers=[]):
@@ -232,7 +232,7 @@ def test_type_that_only_a_live_worker_lists_gets_a_job(empty_postgres_journal: s
 def test_message_in_a_transaction_reaches_a_job_that_was_not_relayed(empty_postgres_journal: str) -> None:
     import psycopg
 
-    app = App(empty_postgres_journal, operation=Placed)
+    app = App(empty_postgres_journal, events=Placed)
     review = app.reaction(Placed, name="review")(lambda _: app.wait_for("answer"))
     job = review.job(app.journal.append("order-1", Placed(1), op_id="a"))
     with psycopg.connect(empty_postgres_journal.partition("?")[0]) as connection:
@@ -371,7 +371,7 @@ def test_append_wakes_a_worker_that_does_not_poll(new_app: NewApp, monkeypatch: 
 
 
 def test_fast_forward_follows_reactions_across_a_sleep(isolate_app: Callable[..., ManualClock]) -> None:
-    app = App("unused.journal", operation=Placed | Expired)
+    app = App("unused.journal", events=Placed | Expired)
     seen = record(app, Expired)
 
     @app.step

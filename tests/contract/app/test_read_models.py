@@ -22,7 +22,7 @@ RESET = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
 
 
 def insert(db: sqlite3.Connection, event: Committed) -> object:
-    return db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
+    return db.execute("INSERT INTO sales VALUES (?)", (event.data,))
 
 
 @dataclass
@@ -83,7 +83,7 @@ def test_worker_leaves_out_a_read_model_that_is_not_listed(shop: Shop) -> None:
 
 
 def test_recover_runs_jobs_although_a_read_model_fails(shop: Shop) -> None:
-    shop.deploy(lambda db, event: (insert(db, event), 1 / event.operation))
+    shop.deploy(lambda db, event: (insert(db, event), 1 / event.data))
     shop.app.recover()
     job = shop.app.handler(name="job")(lambda: 7).submit(id="1")
     shop.app.journal.append_all("till", [("first half", 1), ("second half", 0)])
@@ -94,7 +94,7 @@ def test_recover_runs_jobs_although_a_read_model_fails(shop: Shop) -> None:
 
 @pytest.mark.usefixtures("long_reply_timeout")
 def test_failure_is_reported_at_its_event(shop: Shop) -> None:
-    sales = shop.deploy(lambda db, event: (insert(db, event), 1 / event.operation), retry=Retry(initial=0.01))
+    sales = shop.deploy(lambda db, event: (insert(db, event), 1 / event.data), retry=Retry(initial=0.01))
     errors: list[BaseException] = []
     shop.app.on_error(lambda error, job: errors.append(error))
     shop.sell(2, 1, 0, 3)
@@ -123,15 +123,15 @@ def test_transaction_that_ends_before_its_last_page_loses_no_event(
 
     def apply(db: sqlite3.Connection, event: Committed) -> None:
         insert(db, event)
-        is_first_attempt = event.operation not in committed
-        committed[event.operation] = shop.app.journal.cursor("sales")
-        if event.operation == 6 and is_first_attempt:
+        is_first_attempt = event.data not in committed
+        committed[event.data] = shop.app.journal.cursor("sales")
+        if event.data == 6 and is_first_attempt:
             if change == "fails":
                 raise ValueError
             monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 0)
 
     sales = shop.deploy(apply, retry=Retry(initial=0.001))
-    shop.app.journal.import_events({"stream": "s", "op_id": str(n), "at": 10**18, "operation": n} for n in range(1, 9))
+    shop.app.journal.import_events({"stream": "s", "op_id": str(n), "at": 10**18, "data": n} for n in range(1, 9))
     with shop.app.worker():
         sales.wait()
 
@@ -218,7 +218,7 @@ def test_rebuild_after_a_rollback_deletes_nothing_if_an_event_is_unreadable(shop
     rows = shop.rows()
     shop.app.close()
 
-    shop.app = App(shop.location, operation=int)
+    shop.app = App(shop.location, events=int)
     sales = shop.app.read_model(shop.connect, reset=RESET, name="sales", past_compacted=["click-"])(insert)
     with pytest.raises(InvalidOperationError, match=r"(?s)'new'.*deploy the newer release again"):
         sales.rebuild()
@@ -385,9 +385,9 @@ def test_invalid_declaration_is_refused(options: dict[str, Any], error: type[Exc
 
 
 def test_recover_applies_the_events_of_a_chain_of_reactions(shop: Shop) -> None:
-    shop.app = app = App(shop.location, operation=Sold)
+    shop.app = app = App(shop.location, events=Sold)
     app.read_model(shop.connect, reset=RESET, name="sales")(
-        lambda db, event: db.execute("INSERT INTO sales VALUES (?)", (event.operation.cents,))
+        lambda db, event: db.execute("INSERT INTO sales VALUES (?)", (event.data.cents,))
     )
 
     def sell(tx: Transaction, cents: int) -> None:
@@ -395,8 +395,8 @@ def test_recover_applies_the_events_of_a_chain_of_reactions(shop: Shop) -> None:
 
     @app.reaction(Sold)
     def sell_more(event: Committed[Sold]) -> None:
-        if event.operation.cents < 3:
-            app.journal.execute(sell, event.operation.cents + 1)
+        if event.data.cents < 3:
+            app.journal.execute(sell, event.data.cents + 1)
 
     app.journal.execute(sell, 1, key="first")
     app.recover()
@@ -425,7 +425,7 @@ def test_progress_from_before_a_rebuild_does_not_release_its_events(shop: Shop) 
                 after_commit.pop()()
 
     def apply(db: sqlite3.Connection, event: Committed) -> None:
-        if event.operation == 300:
+        if event.data == 300:
             if block.count:
                 raise ZeroDivisionError
             after_commit.append(block)

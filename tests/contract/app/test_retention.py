@@ -721,7 +721,7 @@ def test_full_journal_frees_space(open_shop: OpenShop) -> None:
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("how", ["backup", "rebuild"])
+@pytest.mark.parametrize("how", ["backup", "reindex"])
 def test_copy_keeps_the_tombstones(shop: Shop, tmp_path: Path, how: str) -> None:
     orders = shop.handler(lambda order: shop.mail(shop.charge(order)))
     submit(orders, "a", "b")
@@ -731,7 +731,7 @@ def test_copy_keeps_the_tombstones(shop: Shop, tmp_path: Path, how: str) -> None
             shop.app.journal.backup(tmp_path / "copy")
             stack.enter_context(shop.app.override(tmp_path / "copy")).journal.confirm_restored()
         else:
-            shop.app.journal.rebuild()
+            shop.app.journal.reindex()
 
         submit(orders, "a", "b")
         shop.recover()

@@ -31,7 +31,7 @@ class Sold:
 
 @pytest.fixture
 def app(path: Any) -> Iterator[App]:
-    app = App(path, operation=Sold)
+    app = App(path, events=Sold)
     yield app
     app.close()
 

@@ -116,7 +116,7 @@ def test_handler_keeps_its_backlog_after_its_corrupt_row_is_dropped(deploy: Depl
     row = encode(HandlerRow("orders", 0))
     data_file(path).write_bytes(data_file(path).read_bytes().replace(row, row.upper()))
     with journal.open(path) as j:
-        j.rebuild()
+        j.reindex()
 
     service.calling(service.effect(send := Stub(1)), start="end")
     assert (service.recover().completed, send.count) == (1, 1)

@@ -309,7 +309,7 @@ def test_intents_are_called_once_for_each_operation_in_order(path: Path, style: 
     planned: list[int] = []
 
     def intents(committed: Committed) -> list[Intent]:
-        planned.append(committed.operation)
+        planned.append(committed.data)
         return [Intent(committed.effect_key("mail"), lambda: "sent")]
 
     async def main() -> None:

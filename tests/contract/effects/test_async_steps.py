@@ -277,7 +277,7 @@ def test_cancelled_compact_and_reset_are_atomic(scenario: Scenario) -> None:
 
     async def check(a: AsyncJournal, name: str) -> None:
         floor, epoch = await a.floor(name), await a.epoch(name)
-        left = [c.operation async for c in a.read(name, after=floor)]
+        left = [c.data async for c in a.read(name, after=floor)]
         assert left == ([] if epoch == 2 else [3] if floor else [1, 2, 3])
         assert epoch == 2 or scenario.outcome == "cancelled"
         assert [finding async for finding in a.verify()] == []

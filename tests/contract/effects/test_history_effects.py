@@ -180,7 +180,7 @@ def test_listing_spans_multiple_pages(j: Journal) -> None:
 
 
 def _intent(c: Any) -> Intent:
-    return Intent(("k", c.operation), unused(), unused())
+    return Intent(("k", c.data), unused(), unused())
 
 
 # unfinished

@@ -15,7 +15,7 @@ from tests.support.service import Site
 WRITES: dict[str, Callable[[Any, Callable[[], None]], Any]] = {
     "append": lambda j, _: j.append("clicks", 2, op_id="new"),
     "append_all": lambda j, _: j.append_all("clicks", [("old", 1), ("new", 2)]),
-    "import_events": lambda j, _: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "operation": 1}]),
+    "import_events": lambda j, _: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
     "append_across": lambda j, _: j.append_across([("clicks", "new", 2), ("views", "new", 2)]),
     "effect": lambda j, run: j.effect("mail", run=run),
     "run_effect": lambda j, run: j.run_effect("mail", run),

@@ -81,7 +81,7 @@ def app(site: Site) -> App:
 
 
 def stock(app: App) -> list[int]:
-    return [each.operation for each in app.journal.read("stock")]
+    return [each.data for each in app.journal.read("stock")]
 
 
 def start(app: App, calls: list[Any], *, is_async: bool = False, **options: Any) -> tuple[Any, list[Any]]:
@@ -364,7 +364,7 @@ def confirm(tx: Transaction, event: Committed[Placed]) -> None:
 
 @pytest.mark.parametrize("method", ["load", "read", "find", "append", "append_all", "append_across"])
 def test_reaction_that_reads_or_appends_is_parked_even_if_it_catches_errors(site: Site, method: str) -> None:
-    app = site.deploy(operation=Placed)
+    app = site.deploy(events=Placed)
 
     @app.reaction(Placed)
     def react(event: Committed[Placed]) -> None:
@@ -403,8 +403,8 @@ def test_event_ids_are_the_same_in_a_journal_that_has_lost_the_command(site: Sit
         app.recover()
         return [each.op_id for each in app.journal.read("confirmed")]
 
-    (op_id,) = run(site.deploy(operation=Placed | Confirmed), 0)
-    with contextlib.closing(App(":memory:", operation=Placed | Confirmed)) as restored:
+    (op_id,) = run(site.deploy(events=Placed | Confirmed), 0)
+    with contextlib.closing(App(":memory:", events=Placed | Confirmed)) as restored:
         assert run(restored, 2) == [op_id]
 
 

@@ -46,7 +46,7 @@ def model(kind: str, name: str, **fields: Any) -> Any:
 
 
 def billing(site: Site, order_type: Any, result: str, *, is_reaction: bool = False) -> tuple[App, Any]:
-    app = site.start(operation=order_type)
+    app = site.start(events=order_type)
 
     async def react(event: Any) -> str:
         return result
@@ -279,7 +279,7 @@ def test_field_that_is_upcast_or_computed_does_not_count_as_ignored(cluster: Sit
     old_order = model("pydantic", "Order", cents=int, tax=int)
     old, _ = billing(cluster, old_order, "old", is_reaction=True)
     upcast = {} if is_computed else {None: lambda event: {"cents": event["cents"]}}
-    new = cluster.start(operation=Order, upcast=upcast)
+    new = cluster.start(events=Order, upcast=upcast)
 
     @new.reaction(Order)
     def bill(event: Any) -> None: ...
@@ -375,11 +375,11 @@ def test_reaction_stays_if_another_worker_has_the_field_only_in_an_unlisted_type
     newest_order = msgspec.defstruct("Order", [("cents", int), ("coupon", int)], tag=True)
     gift = msgspec.defstruct("Gift", [("coupon", int)], tag=True)
     old, _ = billing(cluster, order, "old", is_reaction=True)
-    new = cluster.start(operation=order | gift)
+    new = cluster.start(events=order | gift)
 
     @new.reaction(order)
     def bill(event: Any) -> None: ...
 
     with busy_worker(new):
-        cluster.start(operation=newest_order).journal.append("orders", newest_order(1000, 300), op_id="1")
+        cluster.start(events=newest_order).journal.append("orders", newest_order(1000, 300), op_id="1")
         assert old.recover().completed == 1

@@ -35,19 +35,19 @@ class Left:
 
 def deploy(site: Site, *names: str, delay: float = 0, **options: Any) -> list[Any]:
     """Deploy reactions that put the address in a label, an effect's arguments and a result."""
-    app = site.deploy(**{"operation": Joined, **options})
+    app = site.deploy(**{"events": Joined, **options})
 
     @app.effect
     def send(event: Committed[Joined]) -> str:
-        site.done.append(event.operation.address)
-        return event.operation.address
+        site.done.append(event.data.address)
+        return event.data.address
 
     def react(event: Committed[Joined]) -> str:
         if delay:
             app.sleep("delay", delay)
         return send(event)
 
-    return [app.reaction(Joined, name=name, labels=lambda e: {"to": e.operation.address})(react) for name in names]
+    return [app.reaction(Joined, name=name, labels=lambda e: {"to": e.data.address})(react) for name in names]
 
 
 def join(site: Site, name: str, stream: str = "user/1") -> Committed:
@@ -148,7 +148,7 @@ def test_retention_deletes_jobs_and_copies_but_keeps_events(site: Site) -> None:
 
 @pytest.mark.lmdb
 def test_job_that_is_created_after_a_restore_is_as_old_as_its_event(site: Site, tmp_path: Path) -> None:
-    app = site.deploy(operation=Joined)
+    app = site.deploy(events=Joined)
     send = app.effect(name="send")(lambda: "sent again")
     send.reconcile(lambda: "found")
     welcome = app.reaction(Joined, name="welcome")(lambda _: send())
@@ -203,7 +203,7 @@ def test_check_reports_a_rename_and_a_start_before_compacted_events(site: Site) 
 
 
 def test_erasure_reaches_the_commands_of_a_reaction(site: Site) -> None:
-    app = site.deploy(operation=Joined | Left)
+    app = site.deploy(events=Joined | Left)
 
     def leave(tx: Transaction, stream: str, address: str) -> None:
         if stream != "user/1":
@@ -214,7 +214,7 @@ def test_erasure_reaches_the_commands_of_a_reaction(site: Site) -> None:
     def ban(event: Committed[Joined]) -> None:
         for stream in ("other", event.stream):
             with contextlib.suppress(Refused):
-                app.journal.execute(leave, stream, event.operation.address)
+                app.journal.execute(leave, stream, event.data.address)
 
     event = join(site, "ann")
     site.recover()
@@ -243,7 +243,7 @@ def test_cursor_only_moves_forward(site: Site) -> None:
 
 @pytest.mark.lmdb
 def test_status_prints_one_row_and_the_move_past_an_unknown_type(site: Site) -> None:
-    deploy(site, "welcome", operation=Joined | Left, clock=time.time_ns)  # The command uses the real time.
+    deploy(site, "welcome", events=Joined | Left, clock=time.time_ns)  # The command uses the real time.
     unknown = site.app.journal.append("user/2", Left("moved"), op_id="leave")
     join(site, "ann")
     deploy(site, "welcome")
@@ -265,7 +265,7 @@ def test_status_prints_one_row_and_the_move_past_an_unknown_type(site: Site) -> 
 @pytest.mark.lmdb
 @pytest.mark.parametrize("is_async", [False, True])
 def test_effects_and_new_events_inherit_the_trace_ids(site: Site, is_async: bool) -> None:
-    app = site.deploy(operation=Joined | Left)
+    app = site.deploy(events=Joined | Left)
 
     def leave(stream: str) -> None:
         app.journal.append(stream, Left("banned"), op_id="leave")
@@ -337,7 +337,7 @@ def test_retired_reaction_that_starts_again_does_not_copy_an_event_twice(site: S
     deploy(site)
     site.admin.retire("welcome", **BY)
 
-    app = site.deploy(operation=Joined)
+    app = site.deploy(events=Joined)
     mail = site.effect("mail")
     app.reaction(Joined, name="welcome", start="beginning")(lambda _: mail())
     site.recover()
@@ -354,7 +354,7 @@ def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: 
     deploy(site)
     join(site, "bob", "user/2")
 
-    app = site.deploy(operation=Joined)
+    app = site.deploy(events=Joined)
     app.reaction(Joined, name="welcome", start="end")(lambda event: site.done.append(event.stream))
     app.journal.confirm_restored(look_up_for=0)
     site.recover()
@@ -364,7 +364,7 @@ def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: 
 
 @pytest.mark.slow
 def test_new_reaction_starts_if_another_process_has_just_started_it(cluster: Site, races: Races) -> None:
-    first, second = cluster.deploy(operation=Joined), cluster.start(operation=Joined)
+    first, second = cluster.deploy(events=Joined), cluster.start(events=Joined)
     for app in (first, second):
         app.reaction(Joined, name="welcome")(lambda event: cluster.done.append(event.stream))
     races.before(relay, "has_unread", lambda: first.journal.append("user/1", Joined("ann"), op_id="join"))
@@ -377,9 +377,9 @@ def test_new_reaction_starts_if_another_process_has_just_started_it(cluster: Sit
 @pytest.mark.slow
 def test_start_at_the_end_passes_the_events_in_the_outbox(cluster: Site) -> None:
     with connect(cluster.location) as connection, connection.transaction():
-        cluster.deploy(operation=Joined).journal.enqueue(connection, "user/1", Joined("ann"), op_id="join")
+        cluster.deploy(events=Joined).journal.enqueue(connection, "user/1", Joined("ann"), op_id="join")
 
-    app = cluster.deploy(operation=Joined)
+    app = cluster.deploy(events=Joined)
     app.reaction(Joined, name="welcome", start="end")(lambda event: cluster.done.append(event.stream))
     join(cluster, "bob", "user/2")
     cluster.recover()

@@ -149,7 +149,7 @@ def test_corrupt_timer_is_reported_and_loses_no_job(site: Site, app: App) -> Non
 
 
 @pytest.mark.lmdb
-def test_worker_keeps_reporting_a_corrupt_index_and_its_job_continues_after_rebuild(site: Site, path: Path) -> None:
+def test_worker_keeps_reporting_a_corrupt_index_and_its_job_continues_after_reindex(site: Site, path: Path) -> None:
     def deploy() -> Any:
         app = site.deploy()
 
@@ -175,7 +175,7 @@ def test_worker_keeps_reporting_a_corrupt_index_and_its_job_continues_after_rebu
     site.close()
     with journal.open(path) as j:
         assert list(j.verify())
-        j.rebuild()
+        j.reindex()
     nap = deploy()
     site.recover(after=10)
 

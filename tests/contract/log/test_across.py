@@ -40,11 +40,11 @@ def test_operations_get_consecutive_positions_and_the_sequences_of_their_streams
 
 
 @pytest.mark.lmdb
-def test_interleaved_streams_survive_rebuild_and_backup(open_journal: Open, tmp_path: Path) -> None:
+def test_interleaved_streams_survive_reindex_and_backup(open_journal: Open, tmp_path: Path) -> None:
     j = open_journal(state=TOTAL)
     results = j.append_across(INTERLEAVED)
 
-    j.rebuild()
+    j.reindex()
     j.vacuum()
     j.backup(tmp_path / "backup")
 

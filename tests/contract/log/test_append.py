@@ -33,7 +33,7 @@ def committed(result: Any) -> Committed:
 def test_append_returns_committed_fields(j: Journal) -> None:
     c = committed(j.append("orders", {"n": 1}, op_id="o-1", actor="ann"))
 
-    assert (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.operation, c.repeated) == (
+    assert (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.data, c.repeated) == (
         "orders",
         1,
         1,
@@ -92,16 +92,16 @@ def test_op_id_is_scoped_to_stream(j: Journal) -> None:
 
 @pytest.mark.parametrize(
     "other",
-    [{"operation": {"n": 2}}, {"actor": "bob"}, {"operation": {"n": True}}, {"operation": {"n": "1"}}],
+    [{"data": {"n": 2}}, {"actor": "bob"}, {"data": {"n": True}}, {"data": {"n": "1"}}],
     ids=["payload", "actor", "bool", "text"],
 )
 def test_reused_op_id_with_different_payload_or_actor_conflicts(j: Journal, other: dict[str, Any]) -> None:
-    first: dict[str, Any] = {"operation": {"n": 1}, "actor": "ann"}
-    j.append("s", first["operation"], op_id="1", actor=first["actor"])
+    first: dict[str, Any] = {"data": {"n": 1}, "actor": "ann"}
+    j.append("s", first["data"], op_id="1", actor=first["actor"])
     sent = {**first, **other}
 
     with pytest.raises(IdentityConflictError) as caught:
-        j.append("s", sent["operation"], op_id="1", actor=sent["actor"])
+        j.append("s", sent["data"], op_id="1", actor=sent["actor"])
 
     assert (caught.value.stream, caught.value.op_id) == ("s", "1")
     assert j.head() == 1
@@ -176,12 +176,12 @@ def test_append_all_commits_in_order(j: Journal) -> None:
 
     results = [committed(c) for c in j.append_all("s", [("1", "a"), ("2", "b"), ("3", "c")], actor="ann", expected=1)]
 
-    assert [(c.op_id, c.sequence, c.position, c.operation, c.actor, c.repeated) for c in results] == [
+    assert [(c.op_id, c.sequence, c.position, c.data, c.actor, c.repeated) for c in results] == [
         ("1", 2, 2, "a", "ann", False),
         ("2", 3, 3, "b", "ann", False),
         ("3", 4, 4, "c", "ann", False),
     ]
-    assert [c.operation for c in j.read("s")] == [0, "a", "b", "c"]
+    assert [c.data for c in j.read("s")] == [0, "a", "b", "c"]
 
 
 def test_empty_append_all_writes_nothing(j: Journal) -> None:
@@ -304,7 +304,7 @@ def test_names_are_compared_code_point_by_code_point(j: Journal) -> None:
 
     assert j.streams() == sorted(names)
     for name in names:
-        assert [c.operation for c in j.read(name)] == [name]
+        assert [c.data for c in j.read(name)] == [name]
 
 
 def test_long_op_ids_with_common_prefix_are_distinct(j: Journal) -> None:
@@ -329,8 +329,8 @@ def test_json_operation_round_trips(j: Journal, operation: Any) -> None:
     c = committed(j.append("s", operation, op_id="1"))
 
     (read,) = j.read()
-    assert c.operation == read.operation == operation
-    assert type(c.operation) is type(read.operation) is type(operation)
+    assert c.data == read.data == operation
+    assert type(c.data) is type(read.data) is type(operation)
 
 
 @pytest.mark.parametrize(
@@ -367,23 +367,23 @@ def test_mutating_input_does_not_change_committed_operation(j: Journal) -> None:
     c = committed(j.append("s", given, op_id="1"))
     given["list"].append(2)
 
-    assert c.operation == {"list": [1]}
-    assert [r.operation for r in j.read()] == [{"list": [1]}]
+    assert c.data == {"list": [1]}
+    assert [r.data for r in j.read()] == [{"list": [1]}]
 
 
 def test_typed_operation_round_trips(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(operation=Order)
+    j = open_journal(events=Order)
 
     c = committed(j.append("s", Order(3, [Item("pen", 2)]), op_id="1"))
 
     (read,) = j.read()
-    assert c.operation == read.operation == Order(3, [Item("pen", 2)])
-    assert committed(j.append("s", Order(3, [Item("pen", 2)]), op_id="1")).operation == read.operation
+    assert c.data == read.data == Order(3, [Item("pen", 2)])
+    assert committed(j.append("s", Order(3, [Item("pen", 2)]), op_id="1")).data == read.data
 
 
 def test_struct_with_wrong_field_type_is_rejected(open_journal: Callable[..., Journal]) -> None:
     """msgspec does not validate a struct on construction, so `append` must."""
-    j = open_journal(operation=Order)
+    j = open_journal(events=Order)
 
     with pytest.raises(InvalidOperationError, match=r"count"):
         j.append("s", Order(1, [Item("pen", "two")]), op_id="1")  # type: ignore[arg-type]  # deliberately invalid
@@ -399,11 +399,11 @@ def test_tagged_union_round_trips(open_journal: Callable[..., Journal]) -> None:
     class Closed(msgspec.Struct, tag=True, frozen=True):
         reason: str
 
-    j = open_journal(operation=Opened | Closed)
+    j = open_journal(events=Opened | Closed)
     j.append("s", Opened("ann"), op_id="1")
     j.append("s", Closed("done"), op_id="2")
 
-    assert [c.operation for c in j.read()] == [Opened("ann"), Closed("done")]
+    assert [c.data for c in j.read()] == [Opened("ann"), Closed("done")]
 
 
 @pytest.mark.slow
@@ -412,7 +412,7 @@ def test_operation_under_16_mib_is_stored(j: Journal) -> None:
 
     j.append("s", large, op_id="1")
 
-    assert [c.operation == large for c in j.read()] == [True]
+    assert [c.data == large for c in j.read()] == [True]
 
 
 def test_operation_over_16_mib_is_rejected(j: Journal) -> None:
@@ -476,7 +476,7 @@ def test_expected_sequence_of_a_missing_stream_conflicts(j: Journal) -> None:
 def test_error_names_an_undeclared_class(open_journal: Callable[..., Journal], field: str) -> None:
     credited, debited = (make_dataclass(name, [("cents", int)]) for name in ("Credited", "Debited"))
     refunded = make_dataclass("Refunded", [(field, int)])
-    j = open_journal(operation=credited | debited)
+    j = open_journal(events=credited | debited)
 
     with pytest.raises(InvalidOperationError, match="Refunded is not one of this journal's event types; add it to"):
         j.append("ann", refunded(5), op_id="1")

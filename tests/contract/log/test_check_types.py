@@ -31,7 +31,7 @@ def deploy(open_journal: Open) -> Deploy:
     """Return a function that starts a release, lets it store some events, and stops it."""
 
     def run(operation: Any, *events: Any, **options: Any) -> None:
-        with open_journal(operation=operation, **options) as j:
+        with open_journal(events=operation, **options) as j:
             for event in events:
                 j.append("sales", event, op_id=str(j.sequence("sales")))
 
@@ -234,25 +234,25 @@ def test_type_that_no_event_has_can_still_be_edited(deploy: Deploy) -> None:
 
 def test_type_counts_as_used_if_the_search_gives_up(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._core.shapes.review._SEARCH_PAGES_MAX", 1)
-    with open_journal(operation=Sold | Other) as j:
+    with open_journal(events=Sold | Other) as j:
         j.append_all("others", [(str(number), Other()) for number in range(300)])
 
     with refused():
-        open_journal(operation=Renamed | Other)
+        open_journal(events=Renamed | Other)
 
 
 def test_old_backup_refuses_nothing_until_a_release_has_opened_it(open_journal: Open, tmp_path: Path) -> None:
-    with open_journal(operation=Sold) as j:
+    with open_journal(events=Sold) as j:
         j.append("sales", Sold(cents=1), op_id="1")
         j.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "for a later release")
     journal.restore(tmp_path / "backup", tmp_path / "for the same release")
 
-    open_journal(tmp_path / "for a later release", operation=Renamed)
+    open_journal(tmp_path / "for a later release", events=Renamed)
 
-    open_journal(tmp_path / "for the same release", operation=Sold).close()
+    open_journal(tmp_path / "for the same release", events=Sold).close()
     with refused():
-        open_journal(tmp_path / "for the same release", operation=Renamed)
+        open_journal(tmp_path / "for the same release", events=Renamed)
 
 
 def with_shapes(*shapes: dict[str, Any]) -> Callable[[dict[str, Any]], bytes]:
@@ -297,6 +297,6 @@ def test_full_journal_opens(open_journal: Open, caplog: pytest.LogCaptureFixture
             j.append("notes", "x" * 10_000, op_id=str(number))
     large = dataclass("Large", **{f"{'x' * 1_000}{number}": int for number in range(50)})
 
-    open_journal(operation=large, **size)
+    open_journal(events=large, **size)
 
     assert "types_not_recorded" in caplog.text

@@ -12,22 +12,22 @@ Seen = list[tuple[Decimal, int, str, str, int]]
 
 
 def remember(seen: Seen, envelope: Envelope[Decimal]) -> Seen:
-    return [*seen, (envelope.operation, envelope.sequence, envelope.op_id, envelope.actor, envelope.at)]
+    return [*seen, (envelope.data, envelope.sequence, envelope.op_id, envelope.actor, envelope.at)]
 
 
 def test_envelope_is_the_same_at_append_and_at_replay(open_journal: Callable[..., Journal]) -> None:
-    with open_journal(operation=Decimal, state=Reducer(list, remember, Seen, 2, envelope=True)) as j:
+    with open_journal(events=Decimal, state=Reducer(list, remember, Seen, 2, envelope=True)) as j:
         j.append("other", Decimal(0), op_id="a")
         j.append("s", Decimal(1), op_id="a", actor="ann")
         j.append_all("s", [("b", Decimal(2)), ("c", Decimal(3))], actor="bob")
         j.append_all("s", [("c", Decimal(3)), ("d", Decimal(4))], actor="bob")
-        expected = [(each.operation, each.sequence, each.op_id, each.actor, each.at) for each in j.read("s")]
+        expected = [(each.data, each.sequence, each.op_id, each.actor, each.at) for each in j.read("s")]
 
         assert len(expected) == 4
         assert j.load("s").state == expected
         assert list(j.verify(deep=True)) == []
 
-    replaying = open_journal(operation=Decimal, state=Reducer(list, remember, Seen, version=2, envelope=True))
+    replaying = open_journal(events=Decimal, state=Reducer(list, remember, Seen, version=2, envelope=True))
     assert replaying.load("s").state == expected
 
 

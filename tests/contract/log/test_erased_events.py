@@ -130,7 +130,7 @@ def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> 
             assert "erased" in str(entry.reason)
             assert ADDRESS not in repr(entry)
             j.retry_refused(entry.id)
-        assert [event.operation for event in j.read()] == ["hello"]
+        assert [event.data for event in j.read()] == ["hello"]
 
 
 def test_append_does_not_continue_from_a_cached_state_that_was_erased(j: Journal) -> None:
@@ -186,7 +186,7 @@ def test_job_is_not_erased_while_a_copy_of_its_input_waits_in_the_outbox(empty_p
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_retry_of_an_erased_outbox_entry_keeps_its_reason(empty_postgres_journal: str) -> None:
-    with journal.open(empty_postgres_journal, operation=str) as j:
+    with journal.open(empty_postgres_journal, events=str) as j:
         j.append("ann", ADDRESS, op_id="signup")
         Admin(j).erase_stream("ann", **BY)
         j.reset("ann")

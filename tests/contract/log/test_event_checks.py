@@ -29,7 +29,7 @@ class PaidDict(TypedDict):
 def verify(open_journal: Open, events: list[Any], operation: Any, **options: Any) -> list[Finding]:
     with open_journal() as j:
         j.append_all("ann", [(f"e{number}", event) for number, event in enumerate(events, 1)])
-    with open_journal(operation=operation, readonly=True, **options) as j:
+    with open_journal(events=operation, readonly=True, **options) as j:
         return list(j.verify(deep=True))
 
 
@@ -123,12 +123,12 @@ def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None
         j.reset("reset")
         kept = j.append("compacted", "invalid", op_id="2")
 
-    assert [finding.position for finding in open_journal(operation=Paid).verify(deep=True)] == [kept.position]
+    assert [finding.position for finding in open_journal(events=Paid).verify(deep=True)] == [kept.position]
 
 
 def test_check_reads_the_events_but_not_as_jobs(path: Path) -> None:
     def release(operation: Any) -> tuple[App, Any]:
-        app = App(path, operation=operation)
+        app = App(path, events=operation)
 
         @app.handler
         def welcome(name: str) -> None:

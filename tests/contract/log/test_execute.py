@@ -73,7 +73,7 @@ def test_retry_returns_the_first_events_although_the_command_now_refuses(bank: J
 
     again = bank.execute(transfer, "ann", "bob", 10, key=str(key), actor="ann", metadata={"try": "2"})
 
-    assert [(each.stream, each.operation) for each in first] == [("ann", -10), ("bob", 10)]
+    assert [(each.stream, each.data) for each in first] == [("ann", -10), ("bob", 10)]
     assert [(each.op_id, each.actor, each.metadata) for each in first] == [(str(key), "ann", {"try": "1"})] * 2
     assert list(bank.read())[1:] == first
     assert again == as_repeats(first)
@@ -88,7 +88,7 @@ def test_retry_returns_the_first_events_whatever_the_command_decides(bank: Journ
     for account, others in [("ann", []), ("ann", [1]), ("ann", [1, 2]), ("ann", [1, 2, 3]), ("ann", [9]), ("bob", [1])]:
         assert execute_runs(bank, partial(deposit, account=account, amounts=others)) == as_repeats(first)
 
-    assert [each.operation for each in first] == amounts
+    assert [each.data for each in first] == amounts
     assert bank.head() == head
 
 
@@ -130,7 +130,7 @@ def test_command_runs_again_if_a_loaded_stream_changes(bank: Journal, decision: 
 
     (event,) = execute_runs(bank, outdated, lambda tx: tx.append("bob", tx.load("ann")))
 
-    assert event.operation == bank.load("bob").state == (1 if is_reset else 11)
+    assert event.data == bank.load("bob").state == (1 if is_reset else 11)
 
 
 def test_change_after_the_wait_timeout_raises_sequence_conflict(open_journal: Open) -> None:
@@ -164,7 +164,7 @@ def test_load_includes_the_commands_own_events(bank: Journal) -> None:
         for stream in ("ann", "bob", "ann"):
             tx.append(stream, tx.load("ann"))
 
-    assert [each.operation for each in execute_runs(bank, double)] == [1, 11, 22, 22]
+    assert [each.data for each in execute_runs(bank, double)] == [1, 11, 22, 22]
     assert bank.load("ann").state == 44
 
 
@@ -228,7 +228,7 @@ def test_retry_after_maintenance_returns_a_result_for_each_event(path: Any, acti
         if "reset" in actions:
             j.reset("bob")
         if isinstance(path, Path):
-            j.rebuild()
+            j.reindex()
 
         again = j.execute(transfer, "ann", "bob", 5, key="r1")
 

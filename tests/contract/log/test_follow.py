@@ -53,7 +53,7 @@ def test_follow_without_a_stream_yields_all_streams_in_log_order(j: Journal) -> 
 def test_follow_continues_in_the_next_epoch(j: Journal) -> None:
     j.append("chat", "old", op_id="1")
     following = j.follow("chat", after=0)
-    assert next(following).operation == "old"
+    assert next(following).data == "old"
     j.reset("chat")
     new = j.append("chat", "new", op_id="1")
 
@@ -107,9 +107,9 @@ def test_follower_that_compaction_overtakes_raises(j: Journal, stream: str | Non
 def test_invalid_operation_is_raised_after_the_valid_ones(open_journal: Callable[..., Journal]) -> None:
     with open_journal() as untyped:
         untyped.append_all("chat", [("1", 1), ("2", "two")])
-    following = open_journal(operation=int).follow("chat", after=0)
+    following = open_journal(events=int).follow("chat", after=0)
 
-    assert next(following).operation == 1
+    assert next(following).data == 1
     with pytest.raises(InvalidOperationError):
         next(following)
 
@@ -137,4 +137,4 @@ def test_follower_sees_the_operations_of_another_process(j: Journal, path: Path)
 
     subprocess.run([sys.executable, "-c", code, str(path)], check=True)
 
-    assert waiting.result().operation == "hello"
+    assert waiting.result().data == "hello"

@@ -38,11 +38,11 @@ class Service:
         self._open()
 
     def _open(self) -> None:
-        self.app = app = App(self._directory, operation=Refund | Note, authorize=lambda actor, *_: actor == "admin")
+        self.app = app = App(self._directory, events=Refund | Note, authorize=lambda actor, *_: actor == "admin")
 
         @app.reaction(Refund, name="pay")
         def pay(event: Committed[Refund]) -> None:
-            self.done.append(event.operation.cents)
+            self.done.append(event.data.cents)
 
         @app.handler(name="work")
         def work(number: int) -> None:

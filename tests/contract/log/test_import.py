@@ -32,7 +32,7 @@ class Refunded:
 
 
 def row(number: int, **fields: Any) -> dict[str, Any]:
-    return {"stream": "ann", "op_id": str(number), "at": PAST, "operation": number} | fields
+    return {"stream": "ann", "op_id": str(number), "at": PAST, "data": number} | fields
 
 
 @pytest.mark.parametrize("at", [PAST, PAST_TEXT, datetime.fromisoformat(PAST_TEXT)])
@@ -51,7 +51,7 @@ def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> No
     assert j.import_events([row(1), row(2), row(1), row(3)]) == 3
     assert j.import_events([row(2, at=PAST + 1), row(4)]) == 1
 
-    assert [(each.operation, each.at) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
+    assert [(each.data, each.at) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
     assert j.load("ann").state == 10
 
 
@@ -100,24 +100,24 @@ def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
         (row(2, op_id=2), ValueError, "op_id"),
         (row(2, actor=None), ValueError, "actor"),
         (row(2, metadata={"attempt": 1}), ValueError, "metadata"),
-        ({"stream": "ann", "op_id": "2", "at": PAST}, ValueError, "operation"),
+        ({"stream": "ann", "op_id": "2", "at": PAST}, ValueError, "data"),
         (("ann", "2", PAST, 2), ValueError, "object"),
-        (row(2, operation="two"), InvalidOperationError, "value does not match the declared type"),
+        (row(2, data="two"), InvalidOperationError, "value does not match the declared type"),
         (row(2, actor="eve"), OperationRefusedError, "authorize"),
-        (row(1, operation=2), IdentityConflictError, "different value"),
+        (row(1, data=2), IdentityConflictError, "different value"),
     ],
 )
 def test_bad_row_is_named_and_import_can_be_repeated(
     open_journal: Open, bad: Any, error: type[Exception], field: str
 ) -> None:
-    j = open_journal(operation=int, authorize=lambda actor, *_: actor != "eve")
+    j = open_journal(events=int, authorize=lambda actor, *_: actor != "eve")
 
     with pytest.raises(error, match=field) as caught:
         j.import_events([row(1), bad, row(3)])
     caught.match("row 2")
 
     j.import_events([row(1), row(2), row(3)])
-    assert [each.operation for each in j.read()] == [1, 2, 3]
+    assert [each.data for each in j.read()] == [1, 2, 3]
 
 
 def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
@@ -135,15 +135,15 @@ def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
 
 
 def test_export_keeps_the_classes_of_events(open_journal: Open) -> None:
-    typed = open_journal(operation=Paid | Refunded)
+    typed = open_journal(events=Paid | Refunded)
     typed.append_all("ann", [("1", Paid(5)), ("2", Refunded(5))])
     typed.close()
     lines = [json.dumps(vars(each)) for each in open_journal().read()]
 
-    with journal.open(":memory:", operation=Paid | Refunded) as copy:
+    with journal.open(":memory:", events=Paid | Refunded) as copy:
         copy.import_events(map(json.loads, lines))
 
-        assert [each.operation for each in copy.read()] == [Paid(5), Refunded(5)]
+        assert [each.data for each in copy.read()] == [Paid(5), Refunded(5)]
 
 
 @pytest.mark.slow
@@ -152,7 +152,7 @@ def test_memory_does_not_grow_with_the_number_of_events(j: Journal, count: int, 
     def peak_bytes(numbers: range) -> int:
         tracemalloc.start()
         try:
-            j.import_events(row(number, operation="x" * size) for number in numbers)
+            j.import_events(row(number, data="x" * size) for number in numbers)
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()

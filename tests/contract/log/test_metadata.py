@@ -69,7 +69,7 @@ def test_step_that_returns_an_event_keeps_its_metadata(j: Journal) -> None:
 def test_removal_drops_metadata_and_still_recognizes_a_repeat(
     open_journal: OpenJournal, path: Path, tmp_path: Path, removal: str
 ) -> None:
-    typed = open_journal(operation=Order)
+    typed = open_journal(events=Order)
     event = typed.append("a", Order(5), op_id="1", metadata=METADATA)
     if "compact" in removal:
         typed.compact("a", event.position)
@@ -108,12 +108,12 @@ def test_private_stream_stores_no_metadata(path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_rebuild_restore_and_move_keep_metadata(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
+def test_reindex_restore_and_move_keep_metadata(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
     source, restored, moved = new_journal_location(), new_journal_location(), new_journal_location()
     with journal.open(source) as j:
         j.append("a", 1, op_id="1", metadata=METADATA)
         if not source.startswith("postgresql:"):
-            j.rebuild()
+            j.reindex()
         j.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", restored)
     move(source, moved)

@@ -29,7 +29,7 @@ def test_enqueue_on_a_local_journal_names_the_alternatives() -> None:
 
 def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> None:
     items = [("a", 1), ("a", 1), ("a", 2), ("b", -5), ("c", "text"), ("d", 9)]
-    options = {"operation": int, "state": SUM, "authorize": lambda _, number, total: total + number >= 0}
+    options = {"events": int, "state": SUM, "authorize": lambda _, number, total: total + number >= 0}
     with open_with_entries(tmp_path, *items, **options) as j:
         assert not j.discard_refused(1)
         assert j.drain() == 2
@@ -67,14 +67,14 @@ def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) ->
         assert j.drain() == 1
         (refused,) = j.outbox()
 
-    assert (refused.op_id, refused.operation) == ("deep", None)
+    assert (refused.op_id, refused.data) == ("deep", None)
     assert "nested deeper" in str(refused.reason)
 
 
 def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, *((str(n), n) for n in range(600))) as j:
         assert j.recover(intents=lambda _: []) == 600
-        assert [one.operation for one in j.read()] == list(range(600))
+        assert [one.data for one in j.read()] == list(range(600))
         assert j.outbox() == []
 
 
@@ -86,10 +86,10 @@ def test_wait_drains(tmp_path: Path, after: int) -> None:
 
 
 def test_drain_keeps_fields_that_its_type_lacks(tmp_path: Path) -> None:
-    with open_with_entries(tmp_path, ("a", {"new": 1}), operation=msgspec.defstruct("Old", [])) as j:
+    with open_with_entries(tmp_path, ("a", {"new": 1}), events=msgspec.defstruct("Old", [])) as j:
         j.drain()
     with journal.open(tmp_path) as j:
-        assert [one.operation for one in j.read()] == [{"new": 1}]
+        assert [one.data for one in j.read()] == [{"new": 1}]
 
 
 def test_entry_that_another_drainer_took_is_not_appended_after_a_reset(tmp_path: Path) -> None:

@@ -30,11 +30,11 @@ def test_rebuild_copies_each_item_at_most_twenty_times(open_journal: Open) -> No
             copies[self.number] += 1
 
     def add(state: dict[str, list[Item]], envelope: Envelope[Item]) -> dict[str, list[Item]]:
-        return {"all": [*state.get("all", []), envelope.operation], "last": [envelope.operation]}
+        return {"all": [*state.get("all", []), envelope.data], "last": [envelope.data]}
 
     with open_journal() as plain:
         store(plain, *({"number": number} for number in range(400)))
-    j = open_journal(operation=Item, state=Reducer(dict, add, dict[str, list[Item]], envelope=True, pure=True))
+    j = open_journal(events=Item, state=Reducer(dict, add, dict[str, list[Item]], envelope=True, pure=True))
     loaded = j.load("s")
 
     assert [item.number for item in loaded.state["all"]] == list(range(400))

@@ -22,7 +22,7 @@ def fill(j: Journal) -> None:
 def test_read_returns_all_operations_in_log_order(j: Journal) -> None:
     fill(j)
 
-    assert [(c.position, c.stream, c.sequence, c.operation) for c in j.read()] == [
+    assert [(c.position, c.stream, c.sequence, c.data) for c in j.read()] == [
         (1, "a", 1, "a1"),
         (4, "b", 1, "b1"),
         (5, "a", 2, "a2"),
@@ -34,8 +34,8 @@ def test_read_returns_all_operations_in_log_order(j: Journal) -> None:
 def test_read_filters_by_stream(j: Journal) -> None:
     fill(j)
 
-    assert [c.operation for c in j.read("a")] == ["a1", "a2", "a3"]
-    assert [c.operation for c in j.read(stream="b")] == ["b1"]
+    assert [c.data for c in j.read("a")] == ["a1", "a2", "a3"]
+    assert [c.data for c in j.read(stream="b")] == ["b1"]
     assert list(j.read("unknown")) == []
 
 
@@ -52,15 +52,15 @@ def test_read_filters_by_stream(j: Journal) -> None:
 def test_read_begins_after_the_cursor(j: Journal, after: int, expected: list[str]) -> None:
     fill(j)
 
-    assert [c.operation for c in j.read(after=after)] == expected
-    assert [c.operation for c in j.read("a", after=after)] == [name for name in expected if name.startswith("a")]
+    assert [c.data for c in j.read(after=after)] == expected
+    assert [c.data for c in j.read("a", after=after)] == [name for name in expected if name.startswith("a")]
 
 
 def test_read_ends_at_the_limit(j: Journal) -> None:
     fill(j)
 
-    assert [c.operation for c in j.read(limit=2)] == ["a1", "b1"]
-    assert [c.operation for c in j.read("a", after=1, limit=1)] == ["a2"]
+    assert [c.data for c in j.read(limit=2)] == ["a1", "b1"]
+    assert [c.data for c in j.read("a", after=1, limit=1)] == ["a2"]
     assert len(list(j.read(limit=1000))) == 4
 
 
@@ -93,8 +93,8 @@ def test_read_spans_multiple_pages_in_order(j: Journal) -> None:
     for first in range(0, count, 500):
         j.append_all(f"s{first % 1000}", [(str(index), index) for index in range(first, first + 500)])
 
-    assert [c.operation for c in j.read()] == list(range(count))
-    assert [c.operation for c in j.read("s500")] == [n for n in range(count) if n // 500 % 2]
+    assert [c.data for c in j.read()] == list(range(count))
+    assert [c.data for c in j.read("s500")] == [n for n in range(count) if n // 500 % 2]
     assert [c.position for c in j.read(after=1234, limit=700)] == list(range(1235, 1935))
 
 
@@ -102,9 +102,9 @@ def test_reader_can_write_while_it_reads(j: Journal) -> None:
     fill(j)
 
     for c in j.read(limit=4):
-        j.append("copy", c.operation, op_id=str(c.position))
+        j.append("copy", c.data, op_id=str(c.position))
 
-    assert [c.operation for c in j.read("copy")] == ["a1", "b1", "a2", "a3"]
+    assert [c.data for c in j.read("copy")] == ["a1", "b1", "a2", "a3"]
 
 
 def test_abandoned_iterator_does_not_block_write_or_close(j: Journal) -> None:
@@ -152,19 +152,19 @@ class New(msgspec.Struct):
 
 
 def test_undecodable_operation_error_has_position(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(operation=dict[str, int])
+    j = open_journal(events=dict[str, int])
     j.append("fine", {"b": 1}, op_id="1")
     j.append("old", {"a": 1}, op_id="1")
     j.append("fine", {"b": 2}, op_id="2")
     j.close()
-    today = open_journal(operation=New)
+    today = open_journal(events=New)
 
     with pytest.raises(InvalidOperationError) as caught:
         list(today.read())
 
     assert caught.value.position == 2
-    assert [c.operation for c in today.read("fine")] == [New(1), New(2)]
-    assert [c.operation for c in today.read(after=2)] == [New(2)]
+    assert [c.data for c in today.read("fine")] == [New(1), New(2)]
+    assert [c.data for c in today.read(after=2)] == [New(2)]
     with pytest.raises(InvalidOperationError):
         today.recover(0, intents=lambda _: [])
 
@@ -187,7 +187,7 @@ def test_log_returns_every_record(j: Journal) -> None:
         "durability/step",
         "reset",
     ]
-    assert [entry.fields["operation"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
+    assert [entry.fields["data"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
     assert list(j.log(after=3, limit=2)) == found[3:5]
     with pytest.raises(InvalidCursorError):
         next(j.log(after=9))

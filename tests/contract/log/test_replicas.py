@@ -68,11 +68,11 @@ def test_binding_survives_compaction_reset_and_reopening(open_journal: Callable[
 
 
 @pytest.mark.lmdb
-def test_binding_survives_rebuild_vacuum_and_backup(open_journal: Callable[..., Journal], tmp_path: Path) -> None:
+def test_binding_survives_reindex_vacuum_and_backup(open_journal: Callable[..., Journal], tmp_path: Path) -> None:
     j = open_journal()
     j.append("doc", 1, op_id="1", actor="ann", replica="phone")
 
-    j.rebuild()
+    j.reindex()
     j.vacuum()
     j.backup(tmp_path / "copy")
 

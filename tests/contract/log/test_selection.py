@@ -78,7 +78,7 @@ def ignore(number: int) -> None: ...
 
 def write_history(location: Path, classes: list[Any], rng: random.Random, name: str) -> None:
     """Append runs of random events, between jobs, other records, a reset and an erasure."""
-    with contextlib.closing(App(location, operation=classes[0] | classes[1] | classes[2])) as app:
+    with contextlib.closing(App(location, events=classes[0] | classes[1] | classes[2])) as app:
         handler, j = app.handler(ignore), app.journal
         for run in range(6):
             streams = rng.choices(["long", "reset", name], [6, 1, 1], k=PAGE_RECORDS // 7)
@@ -101,7 +101,7 @@ def test_any_options_equal_a_filter_over_all_events(
     journal.restore(tmp_path / "backup", path)
     write_history(path, [first, second, third], rng, "new")
     upcast = {name: lambda old: (first if old["cents"] % 2 else third)(cents=old["cents"])}
-    j = open_journal(operation=first | second | third, upcast=upcast if has_upcast else None)
+    j = open_journal(events=first | second | third, upcast=upcast if has_upcast else None)
     public, private = list(j.read()), list(j.read("ignore"))
     positions = [event.position for event in public + private]
     assert private
@@ -116,7 +116,7 @@ def test_any_options_equal_a_filter_over_all_events(
         types = rng.choice([None, None, first, second, third, first | third, (second, third), first.__base__])
         expected = [event for event in public + private if event.stream == stream] if stream else public
         expected = [event for event in expected if after < event.position < (2**70 if before is None else before)]
-        expected = [event for event in expected if isinstance(event.operation, types or object)]
+        expected = [event for event in expected if isinstance(event.data, types or object)]
         expected.sort(key=lambda event: event.position, reverse=backwards)
 
         found = j.read(stream, after=after, before=before, limit=limit, backwards=backwards, types=types)
@@ -126,12 +126,12 @@ def test_any_options_equal_a_filter_over_all_events(
 
 @pytest.mark.slow
 def test_rare_type_is_found_beyond_pages_without_a_match(open_journal: Open) -> None:
-    j = open_journal(operation=Paid | Voided)
+    j = open_journal(events=Paid | Voided)
     for start in range(0, 4500, 500):
         j.append_all("s", [(str(n), Paid(n) if n in (0, 4400) else Voided(n)) for n in range(start, start + 500)])
 
-    assert [event.operation.cents for event in j.read(types=Paid)] == [0, 4400]
-    assert [event.operation.cents for event in j.read("s", types=Paid, backwards=True)] == [4400, 0]
+    assert [event.data.cents for event in j.read(types=Paid)] == [0, 4400]
+    assert [event.data.cents for event in j.read("s", types=Paid, backwards=True)] == [4400, 0]
 
 
 @pytest.mark.parametrize("backwards", [False, True])
@@ -151,7 +151,7 @@ def test_other_type_is_skipped_but_unknown_type_raises_when_reached(
     j = open_journal()
     j.append_all("s", [(str(n), event) for n, event in enumerate(events[::-1] if backwards else events)])
     j.close()
-    j = open_journal(operation=wanted | other)
+    j = open_journal(events=wanted | other)
 
     found = j.read("s", types=wanted, backwards=backwards)
 
@@ -167,7 +167,7 @@ def test_backward_read_raises_only_on_reaching_compacted_events(j: Journal) -> N
     found = j.read("s", backwards=True)
     kept = [next(found), next(found)]
 
-    assert [event.operation for event in kept] == [4, 3]
+    assert [event.data for event in kept] == [4, 3]
     assert list(j.read("s", backwards=True, limit=2)) == list(j.read("s", backwards=True, after=j.floor("s"))) == kept
     with pytest.raises(CompactedCursorError):
         next(found)
@@ -194,7 +194,7 @@ def test_backward_read_returns_events_that_exceed_a_page(j: Journal) -> None:
 )
 def test_invalid_option_is_rejected(open_journal: Open, options: Any, error: type[Exception], message: str) -> None:
     with pytest.raises(error, match=message):
-        list(open_journal(operation=Paid | Voided).read(**options))
+        list(open_journal(events=Paid | Voided).read(**options))
 
 
 @pytest.mark.parametrize("stream", [None, "s"])
@@ -202,7 +202,7 @@ def test_remote_store_does_not_send_skipped_events(open_journal: Open, stream: s
     j = open_journal()
     j.append_all("s", [(str(size), {"type": "Voided", "note": "x" * size}) for size in (1, 300, 70_000, 2)])
     j.close()
-    j = open_journal(operation=Paid | Voided)
+    j = open_journal(events=Paid | Voided)
     skipped = j._handle.hooks.schema.type_filter(Paid, "types").skipped
 
     page = j._store.read_operations(stream, 0, 10, may_skip=skipped)

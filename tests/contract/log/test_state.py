@@ -75,8 +75,8 @@ def test_apply_receives_copy_of_operation(open_journal: Open) -> None:
     answer = j.append("s", given, op_id="1")
 
     assert isinstance(answer, Committed)
-    assert (given, answer.operation) == ({"n": 1}, {"n": 1})
-    assert [c.operation for c in j.read()] == [{"n": 1}]
+    assert (given, answer.data) == ({"n": 1}, {"n": 1})
+    assert [c.data for c in j.read()] == [{"n": 1}]
     assert j.load("s").state == [{"n": 101}]
 
 
@@ -258,7 +258,7 @@ def test_earlier_version_cannot_compact_after_replacing_snapshot(open_journal: O
     [
         {"validate": lambda operation, _: operation},
         {"authorize": lambda _, operation, __: operation},
-        {"operation": dict[str, int]},
+        {"events": dict[str, int]},
         {"state": Reducer(int, lambda _, operation: operation, int)},
         {"validate": lambda operation, _: int(operation["type"]), "redact": lambda text: text.replace("SECRET", "")},
     ],
@@ -296,13 +296,13 @@ def test_changed_default_does_not_alter_compacted_state(open_journal: Open) -> N
         return Reducer(list, lambda state, operation: [*state, operation], GenericAlias(list, kind))
 
     old, euros, dollars = item(), item(("currency", str, "EUR")), item(("currency", str, "USD"))
-    with open_journal(operation=old) as j:
+    with open_journal(events=old) as j:
         j.append("s", old(1), op_id="1")
-    with open_journal(operation=euros, state=listing(euros)) as j:
+    with open_journal(events=euros, state=listing(euros)) as j:
         j.append("s", euros(2), op_id="2")
         j.compact("s", 2)
 
-    j = open_journal(operation=dollars, state=listing(dollars))
+    j = open_journal(events=dollars, state=listing(dollars))
 
     assert [(each.n, each.currency) for each in j.load("s").state] == [(1, "EUR"), (2, "EUR")]
 
@@ -583,7 +583,7 @@ def test_hook_exception_does_not_fail_concurrent_appends(open_journal: Open, rai
 
     assert sorted(rejected) == [number for number in numbers if number % 3 == 0]
     assert sorted(int(c.op_id) for c in j.read()) == [number for number in numbers if number % 3]
-    assert j.load("s").state.entries == [c.operation["n"] for c in j.read("s")]
+    assert j.load("s").state.entries == [c.data["n"] for c in j.read("s")]
     assert [c.sequence for c in j.read("s")] == list(range(1, 41))
 
 

@@ -38,13 +38,13 @@ def struct(name: str, kind: str) -> Any:
 
 
 def write(open_journal: Open, operation: Any, event: Any) -> None:
-    with open_journal(operation=operation) as j:
+    with open_journal(events=operation) as j:
         j.append("ann", event, op_id=str(j.head()))
 
 
 def read(open_journal: Open, operation: Any, **options: Any) -> list[Any]:
-    with open_journal(operation=operation, **options) as j:
-        return [each.operation for each in j.read()]
+    with open_journal(events=operation, **options) as j:
+        return [each.data for each in j.read()]
 
 
 def test_two_structs_with_one_tag_are_refused(open_journal: Open) -> None:
@@ -56,7 +56,7 @@ def test_two_structs_with_one_tag_are_refused(open_journal: Open) -> None:
 
     for operation in (Paid | Closed | Refunded, Batch):
         with pytest.raises(TypeError, match=r"Paid and Refunded have the same tag.*upcast=\{'Refunded'"):
-            open_journal(operation=operation)
+            open_journal(events=operation)
 
 
 @pytest.mark.parametrize("other", [Closed, Noted])
@@ -168,9 +168,9 @@ class User:
 
 
 def test_classes_with_one_name_are_stored_under_their_qualified_names(open_journal: Open) -> None:
-    with open_journal(operation=Order.Created | User.Created) as j:
+    with open_journal(events=Order.Created | User.Created) as j:
         j.append_all("ann", [("1", Order.Created(7)), ("2", User.Created(7))])
-        assert [each.operation for each in j.read()] == [Order.Created(7), User.Created(7)]
+        assert [each.data for each in j.read()] == [Order.Created(7), User.Created(7)]
         with pytest.raises(IdentityConflictError):
             j.append("ann", User.Created(7), op_id="1")
 
@@ -180,7 +180,7 @@ def test_classes_with_one_name_are_stored_under_their_qualified_names(open_journ
 
 def test_classes_with_one_qualified_name_are_refused(open_journal: Open) -> None:
     with pytest.raises(TypeError, match=r"Created; rename one.*upcast"):
-        open_journal(operation=make_dataclass("Created", [("order", int)]) | make_dataclass("Created", [("user", int)]))
+        open_journal(events=make_dataclass("Created", [("order", int)]) | make_dataclass("Created", [("user", int)]))
 
 
 def created(kind: str, scope: str, **defaults: Any) -> Any:
@@ -198,7 +198,7 @@ def created(kind: str, scope: str, **defaults: Any) -> Any:
 @pytest.mark.parametrize("kind", ["struct", "dataclass", "attrs", "pydantic"])
 def test_event_that_fits_an_added_class_of_its_name_needs_an_upcast(open_journal: Open, kind: str) -> None:
     old = created(kind, "Order", number=0)
-    with open_journal(operation=old | Noted) as j:
+    with open_journal(events=old | Noted) as j:
         j.append("ann", old(number=7), op_id="1")
     order = created(kind, "Order", number=0, note="")
     alike = created(kind, "User", number=0)
@@ -229,7 +229,7 @@ class Parcel:
 
 def test_class_that_omits_its_discriminator_can_share_its_name(open_journal: Open) -> None:
     events = Invoice.Sent | Parcel.Sent | Noted
-    with open_journal(operation=events) as j:
+    with open_journal(events=events) as j:
         j.append("ann", Invoice.Sent(7), op_id="1")
 
     assert read(open_journal, events) == [Invoice.Sent(7)]
@@ -237,7 +237,7 @@ def test_class_that_omits_its_discriminator_can_share_its_name(open_journal: Ope
 
 def test_event_without_a_class_name_is_read_as_the_closest_class(open_journal: Open) -> None:
     order = created("struct", "Order", number=0)
-    with open_journal(operation=order) as j:
+    with open_journal(events=order) as j:
         j.append("ann", order(7), op_id="1")
 
     assert read(open_journal, order | created("struct", "User", number=0, note=""), check_types="off") == [order(7)]
@@ -256,7 +256,7 @@ def test_error_for_an_ambiguous_result_does_not_advise_an_upcast(open_journal: O
 
 def test_event_from_before_its_namesakes_had_a_discriminator_needs_an_upcast(open_journal: Open) -> None:
     old = make_dataclass("Sent", [("number", int)])
-    with open_journal(operation=old | Noted) as j:
+    with open_journal(events=old | Noted) as j:
         j.append("ann", old(7), op_id="1")
     letter = make_dataclass("Sent", [("number", int), ("kind", Literal["letter"], "letter")])
 

@@ -71,7 +71,7 @@ def interrupt_compaction(j: Journal, floor: int, through: int) -> None:
 
 
 def payloads(j: Journal) -> list[int]:
-    return [entry.position for entry in j.log() if "operation" in entry.fields]
+    return [entry.position for entry in j.log() if "data" in entry.fields]
 
 
 def clear_state_cache(j: Journal) -> None:

@@ -39,14 +39,12 @@ def write(open_journal: Open, *operations: Any, **options: Any) -> None:
 
 
 def operations_of(j: Journal) -> list[Any]:
-    return [c.operation for c in j.read()]
+    return [c.data for c in j.read()]
 
 
 def test_old_tag_is_converted_to_current_type(open_journal: Open) -> None:
     write(open_journal, {"type": "created", "title": "a"}, {"type": "opened", "name": "b"})
-    j = open_journal(
-        operation=Opened | Renamed, upcast={"created": lambda old: {"type": "opened", "name": old["title"]}}
-    )
+    j = open_journal(events=Opened | Renamed, upcast={"created": lambda old: {"type": "opened", "name": old["title"]}})
 
     assert operations_of(j) == [Opened("a"), Opened("b")]
 
@@ -70,7 +68,7 @@ def test_old_tag_is_converted_to_current_type(open_journal: Open) -> None:
 def test_tag_location_follows_declared_type(open_journal: Open, kind: Any, old: Any, upcast: Any, new: Any) -> None:
     write(open_journal, old)
 
-    assert operations_of(open_journal(operation=kind, upcast=upcast)) == [new]
+    assert operations_of(open_journal(events=kind, upcast=upcast)) == [new]
 
 
 def test_upcasts_are_chained(open_journal: Open) -> None:
@@ -81,7 +79,7 @@ def test_upcasts_are_chained(open_journal: Open) -> None:
         old["name"] = old.pop("n")
         return old
 
-    j = open_journal(operation=Opened, upcast={"v1": second, "v2": lambda old: {"type": "opened", "name": old["name"]}})
+    j = open_journal(events=Opened, upcast={"v1": second, "v2": lambda old: {"type": "opened", "name": old["name"]}})
 
     assert operations_of(j) == [Opened("a"), Opened("b")]
     assert operations_of(j) == [Opened("a"), Opened("b")]
@@ -104,9 +102,9 @@ def test_upcasts_are_chained(open_journal: Open) -> None:
 )
 def test_upcast_failure_has_position_and_tag(open_journal: Open, upcast: Any, reason: str) -> None:
     write(open_journal, {"type": "opened", "name": "a"}, {"type": "old"})
-    j = open_journal(operation=Opened | Renamed, upcast=upcast, state=Reducer(list, lambda state, _: state, list[int]))
+    j = open_journal(events=Opened | Renamed, upcast=upcast, state=Reducer(list, lambda state, _: state, list[int]))
     reader = iter(j.read())
-    assert next(reader).operation == Opened("a")
+    assert next(reader).data == Opened("a")
     calls: list[Callable[[], Any]] = [
         lambda: next(reader),
         lambda: j.load("s"),
@@ -129,7 +127,7 @@ def test_upcast_exception_is_chained_as_cause(open_journal: Open) -> None:
 
     write(open_journal, {"type": "old"})
     with pytest.raises(InvalidOperationError) as caught:
-        operations_of(open_journal(operation=Opened, upcast={"old": fail}))
+        operations_of(open_journal(events=Opened, upcast={"old": fail}))
 
     assert caught.value.__cause__ is error
 
@@ -142,7 +140,7 @@ def test_upcast_applies_to_recovery_reducer_and_hooks(open_journal: Open) -> Non
         return [*names, operation.name]
 
     j = open_journal(
-        operation=Opened,
+        events=Opened,
         upcast={"old": lambda old: {"type": "opened", "name": old["n"]}},
         state=Reducer(list, apply, list[str]),
         validate=lambda operation, state: seen.append((operation, state)),
@@ -150,7 +148,7 @@ def test_upcast_applies_to_recovery_reducer_and_hooks(open_journal: Open) -> Non
     j.append("s", Opened("b"), op_id="2")
 
     def intents(committed: Committed) -> list[Intent]:
-        seen.append(committed.operation)
+        seen.append(committed.data)
         return []
 
     j.recover(intents=intents)
@@ -166,7 +164,7 @@ def test_append_returns_upcast_operation(open_journal: Open) -> None:
     again = j.append("s", {"type": "old"}, op_id="1")
 
     assert isinstance(first, Committed)
-    assert first.operation == next(iter(j.read())).operation == {"type": "new"}
+    assert first.data == next(iter(j.read())).data == {"type": "new"}
     assert again == msgspec.structs.replace(first, repeated=True)
 
 
@@ -187,8 +185,8 @@ class Wider(msgspec.Struct, tag="opened"):
 
 
 def test_resend_with_added_default_field_is_repeated_after_compaction(open_journal: Open) -> None:
-    write(open_journal, Opened("a"), operation=Opened)
-    j = open_journal(operation=Wider)
+    write(open_journal, Opened("a"), events=Opened)
+    j = open_journal(events=Wider)
     j.compact("s", 1)
 
     assert j.append("s", Wider("a"), op_id="1") == AlreadyCommitted("s", 1, 1, "1", "")
@@ -198,13 +196,13 @@ def test_resend_with_added_default_field_is_repeated_after_compaction(open_journ
 
 
 def test_resend_with_added_default_field_is_repeated(open_journal: Open) -> None:
-    write(open_journal, Opened("a"), operation=Opened)
-    j = open_journal(operation=Wider)
+    write(open_journal, Opened("a"), events=Opened)
+    j = open_journal(events=Wider)
 
     again = j.append("s", Wider("a"), op_id="1")
 
     assert isinstance(again, Committed)
-    assert (again.repeated, again.operation, again.position) == (True, Wider("a"), 1)
+    assert (again.repeated, again.data, again.position) == (True, Wider("a"), 1)
     for other in (Wider("a", 1), Wider("b")):
         with pytest.raises(IdentityConflictError):
             j.append("s", other, op_id="1")
@@ -215,7 +213,7 @@ def test_resend_with_added_default_field_is_repeated(open_journal: Open) -> None
 
 def test_resend_of_upcast_operation_is_repeated(open_journal: Open) -> None:
     write(open_journal, {"type": "old", "n": "a"})
-    j = open_journal(operation=Opened, upcast={"old": lambda old: {"type": "opened", "name": old["n"]}})
+    j = open_journal(events=Opened, upcast={"old": lambda old: {"type": "opened", "name": old["n"]}})
 
     again = j.append("s", Opened("a"), op_id="1")
 
@@ -227,15 +225,15 @@ def test_resend_of_upcast_operation_is_repeated(open_journal: Open) -> None:
 
 def test_resend_conflicts_if_stored_operation_is_undecodable(open_journal: Open) -> None:
     write(open_journal, {"type": "old"})
-    j = open_journal(operation=Opened)
+    j = open_journal(events=Opened)
     with pytest.raises(IdentityConflictError):
         j.append("s", Opened("a"), op_id="1")
 
 
 def test_class_name_in_untagged_union_is_a_tag(open_journal: Open) -> None:
     old, new, other = (make_dataclass(name, [("n", int)]) for name in ("Old", "New", "Other"))
-    write(open_journal, old(1), other(2), operation=old | other)
+    write(open_journal, old(1), other(2), events=old | other)
 
-    j = open_journal(operation=new | other, upcast={"Old": lambda value: new(value["n"])})
+    j = open_journal(events=new | other, upcast={"Old": lambda value: new(value["n"])})
 
-    assert [committed.operation for committed in j.read()] == [new(1), other(2)]
+    assert [committed.data for committed in j.read()] == [new(1), other(2)]

@@ -72,7 +72,7 @@ def test_backup_contains_records_through_returned_head(j: Journal, open_journal:
     assert isinstance(head, Cursor)
     assert head == 3
     restored_journal = open_journal(destination, readonly=True)
-    assert [c.operation for c in restored_journal.read()] == ["a"]
+    assert [c.data for c in restored_journal.read()] == ["a"]
     assert (restored_journal.head(), restored_journal.cursor("c"), restored_journal.journal_id) == (3, 1, j.journal_id)
     assert list(restored_journal.verify()) == []
 
@@ -148,7 +148,7 @@ def test_backup_rejects_existing_target_or_missing_parent(j: Journal, destinatio
 def test_maintenance_methods_raise_after_close(j: Journal, destination: Path) -> None:
     j.close()
 
-    for call in (lambda: j.backup(destination), j.restored, j.confirm_restored, j.vacuum, j.rebuild):
+    for call in (lambda: j.backup(destination), j.restored, j.confirm_restored, j.vacuum, j.reindex):
         with pytest.raises(JournalClosedError):
             call()
     assert not destination.exists()

@@ -65,7 +65,7 @@ def test_compact_drops_operations_through_position(j: Journal) -> None:
     assert (floor, j.floor("s"), j.floor()) == (3, 3, 3)
     assert {type(floor), type(j.floor("s")), type(j.floor())} == {Cursor}
     assert positions(j, "s", after=3) == positions(j, after=3) == [4, 5]
-    assert [c.operation for c in j.read("s", after=4)] == [{"n": 5}]
+    assert [c.data for c in j.read("s", after=4)] == [{"n": 5}]
     assert_verifies(j)
 
 
@@ -213,7 +213,7 @@ def test_resend_is_detected_after_compaction(j: Journal, open_journal: Callable[
     assert answers[0] == AlreadyCommitted("s", 1, 1, "op-1", "ann")
     assert answers[0].repeated
     assert isinstance(answers[1], Committed)
-    assert (answers[1].operation, answers[1].repeated) == ({"n": 4}, True)
+    assert (answers[1].data, answers[1].repeated) == ({"n": 4}, True)
     assert (answers[2].sequence, answers[2].position) == (6, 7)
 
 
@@ -302,7 +302,7 @@ def test_large_operations_are_compacted(j: Journal) -> None:
 
     j.compact("s", 6)
 
-    assert [c.operation[-1] for c in j.read("s", after=6)] == ["6"]
+    assert [c.data[-1] for c in j.read("s", after=6)] == ["6"]
     assert_verifies(j)
 
 
@@ -473,12 +473,12 @@ def test_resend_ignores_map_order_and_number_spelling(
     open_journal: Callable[..., Journal], compactor_type: Any
 ) -> None:
     first, equal = Order({"b": 1, "a": 2.0}), Order({"a": 2, "b": 1.0})
-    with open_journal(operation=Order) as j:
+    with open_journal(events=Order) as j:
         assert [result.repeated for result in j.append_all("s", [("1", first), ("1", equal)])] == [False, True]
     if compactor_type is not None:
-        with open_journal(operation=compactor_type) as j:
+        with open_journal(events=compactor_type) as j:
             j.compact("s", 1)
-    j = open_journal(operation=Order)
+    j = open_journal(events=Order)
 
     resent = j.append("s", equal, op_id="1")
 

@@ -85,11 +85,11 @@ def test_consumer_handles_the_new_events_after_each_restore(restore: Open, path:
     assert sent == ["first", "second"]
 
 
-def test_gap_survives_pruning_rebuilding_and_another_restore(restore: Open, tmp_path: Path) -> None:
+def test_gap_survives_pruning_reindexing_and_another_restore(restore: Open, tmp_path: Path) -> None:
     first = restore(tmp_path / "first")
     first.step("before the gap", lambda: 1)
     pruned = first.head()
-    first.rebuild()
+    first.reindex()
     first.backup(tmp_path / "later")
     lost = append(first, "lost again")
     second = restore(backup="later")
@@ -163,7 +163,7 @@ def test_corrupt_gap_is_not_reported_for_each_of_its_positions(restore: Open, op
 
 @pytest.mark.slow
 @pytest.mark.postgres
-def test_gap_private_stream_failure_and_transfer_survive_moving_and_rebuilding(
+def test_gap_private_stream_failure_and_transfer_survive_moving_and_reindexing(
     postgres_url: str, tmp_path: Path
 ) -> None:
     def welcome(name: str) -> None: ...
@@ -187,8 +187,8 @@ def test_gap_private_stream_failure_and_transfer_survive_moving_and_rebuilding(
     assert run("store", "move", source, postgres_url).exit_code == 0
     assert run("store", "move", postgres_url, tmp_path / "moved").exit_code == 0
     with journal.open(tmp_path / "moved") as j:
-        assert list(j.verify()) == []  # The rebuild would repair an index that the moves had lost.
-        j.rebuild()
+        assert list(j.verify()) == []  # The reindex would repair an index that the moves had lost.
+        j.reindex()
 
         assert (list(j.log()), list(j.verify())) == (log, [])
         assert j.streams() == ["ann", "bob", "s"]

@@ -433,7 +433,7 @@ def test_prune_during_read_skips_no_operation(j: Journal, clock: Clock) -> None:
 
     j.prune_effects(settled_before=clock.now + 1)
 
-    assert [first.operation, *(committed.operation for committed in reading)] == list(range(300))
+    assert [first.data, *(committed.data for committed in reading)] == list(range(300))
 
 
 def number_key(number: int) -> Any:
@@ -491,7 +491,7 @@ def test_effects_run_once_while_processes_prune(j: Journal, clock: Clock, start_
     assert sum(report["skipped"] for report in reports) == 150
     assert pruned == j.stats().pruned == 150
     assert list(j.effects()) == []
-    assert [committed.operation for committed in j.read("a")] == list(range(150))
+    assert [committed.data for committed in j.read("a")] == list(range(150))
     assert list(j.verify()) == []
     for peer in peers:
         peer.finish()

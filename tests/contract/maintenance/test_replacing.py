@@ -1,4 +1,4 @@
-"""Replacement of the data file by `vacuum` and `rebuild`."""
+"""Replacement of the data file by `vacuum` and `reindex`."""
 
 import threading
 from collections.abc import Callable
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.lmdb
 
 Open = Callable[..., Journal]
 Start = Callable[..., Peer]
-METHODS = ["vacuum", "rebuild"]
+METHODS = ["vacuum", "reindex"]
 
 
 @pytest.fixture(params=METHODS)
@@ -88,7 +88,7 @@ def test_concurrent_calls_succeed_during_replacement(j: Journal, replace_file: C
             count += 1
             c = j.append(f"s{number}", count, op_id=f"{count}")
             assert c.sequence == count
-            assert [one.operation for one in j.read(f"s{number}", after=c.position - 1)] == [count]
+            assert [one.data for one in j.read(f"s{number}", after=c.position - 1)] == [count]
             accept(j, ("e", number, count))
         return count
 
@@ -172,7 +172,7 @@ def test_process_opening_during_replacement_loses_no_writes(
         peer.expect("opened")
         peer.expect("appended")
 
-    assert sorted(c.operation["op"] for c in j.read("p")) == ["0", "1", "2"]
+    assert sorted(c.data["op"] for c in j.read("p")) == ["0", "1", "2"]
     assert list(j.verify()) == []
 
 

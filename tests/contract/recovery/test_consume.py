@@ -137,7 +137,7 @@ def test_deleting_the_cursor_ends_the_consumer_with_an_error(j: Journal) -> None
 def test_event_that_does_not_decode_blocks_until_it_is_skipped(open_journal: Open) -> None:
     with open_journal() as untyped:
         first, invalid, last = untyped.append_all("orders", [("1", 1), ("2", "two"), ("3", 3)])
-    j = open_journal(operation=int)
+    j = open_journal(events=int)
     consume(j, send := Stub("sent"), retry=NO_RETRY)
 
     j.wait_for_cursor("mail", first.position)

@@ -109,11 +109,11 @@ def test_read_model_stops_before_the_commit_that_fails(
         clock.advance()
         writer.append_all("s", [(f"debit-{number}", 1), (f"credit-{number}", value)])
     writer.close()
-    j, view = open_journal(operation=int, logger=(log := RecordingLogger())), View()
+    j, view = open_journal(events=int, logger=(log := RecordingLogger())), View()
 
     view.start(
         j,
-        apply=lambda page: view.extend([each for each in page if 1 / each.operation]),
+        apply=lambda page: view.extend([each for each in page if 1 / each.data]),
         retry=Retry(attempts=2, initial=0.001),
     )
     wait_until(lambda: log.named("consumer_stuck"))

@@ -37,11 +37,11 @@ def append(j: Journal, *operations: Any, stream: str = "s") -> list[int]:
 
 
 def intent_per_operation(run: Any, reconcile: Any = None, **options: Any) -> Intents:
-    return lambda c: [Intent(("k", c.operation), run, reconcile, **options)]
+    return lambda c: [Intent(("k", c.data), run, reconcile, **options)]
 
 
 def by_operation(**intents: list[Intent]) -> Intents:
-    return lambda c: intents[c.operation]
+    return lambda c: intents[c.data]
 
 
 def effect(key: Key, run: Any = None, reconcile: Any = None, **options: Any) -> Intent:
@@ -62,7 +62,7 @@ def test_never_started_effects_run_in_order(j: Journal) -> None:
     def run(name: str) -> Callable[[], None]:
         return lambda: ran.append(name)
 
-    settled = j.recover(0, intents=lambda c: [Intent((c.operation, n), run(f"{c.operation}{n}")) for n in (1, 2)])
+    settled = j.recover(0, intents=lambda c: [Intent((c.data, n), run(f"{c.data}{n}")) for n in (1, 2)])
 
     assert ran == ["a1", "a2", "b1", "b2", "c1", "c2"]
     assert settled == 3
@@ -110,7 +110,7 @@ def test_recovery_begins_after_the_cursor(j: Journal) -> None:
     seen: list[str] = []
 
     def intents(c: Committed) -> list[Intent]:
-        seen.append(c.operation)
+        seen.append(c.data)
         return []
 
     assert j.recover(1, intents=intents) == 3
@@ -157,7 +157,7 @@ def test_intents_can_be_any_iterable(j: Journal, kind: Any) -> None:
 
 
 def test_intents_receives_committed_operation(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(operation=dict[str, int])
+    j = open_journal(events=dict[str, int])
     j.append("s", {"n": 1}, op_id="1", actor="ann")
     seen: list[Committed] = []
 
@@ -189,7 +189,7 @@ def test_recovery_spans_multiple_pages_in_order(j: Journal) -> None:
     seen: list[int] = []
 
     def intents(c: Committed) -> list[Intent]:
-        seen.append(c.operation)
+        seen.append(c.data)
         return []
 
     assert j.recover(0, intents=intents) == 2500
@@ -215,7 +215,7 @@ def test_operations_appended_during_recovery_are_deferred(j: Journal, count: int
         append(j, "more")
         return "proof"
 
-    settled = j.recover(intents=lambda c: [effect("k", run)] if c.operation == 0 else [])
+    settled = j.recover(intents=lambda c: [effect("k", run)] if c.data == 0 else [])
 
     assert (int(settled), settled.ran) == (head, 1)
     assert j.recover(settled, intents=lambda c: []) > head
@@ -226,9 +226,9 @@ def test_intents_exception_propagates(j: Journal) -> None:
     boom = Boom("cannot decide")
 
     def intents(c: Committed) -> list[Intent]:
-        if c.operation == "b":
+        if c.data == "b":
             raise boom
-        return [effect(("k", c.operation))]
+        return [effect(("k", c.data))]
 
     with pytest.raises(Boom) as caught:
         j.recover(0, intents=intents)
@@ -541,12 +541,12 @@ class Payment(msgspec.Struct):
 
 def test_decoded_operation_matches_original_request(open_journal: Callable[..., Journal]) -> None:
     """The original has an int in a float field, and decoding converts it."""
-    j = open_journal(operation=Payment)
+    j = open_journal(events=Payment)
     sent = Payment(12)
     committed = j.append("s", sent, op_id="1")
     accept(j, committed.effect_key("pay"), request=sent)
 
-    settled = j.recover(0, intents=lambda c: [Intent(c.effect_key("pay"), unused(), unused(), request=c.operation)])
+    settled = j.recover(0, intents=lambda c: [Intent(c.effect_key("pay"), unused(), unused(), request=c.data)])
 
     assert (settled.stopped, settled.reused) == (None, 1)
 
@@ -844,7 +844,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
     def intents(c: Committed) -> list[Intent]:
         if source == "intents":
             invoked(c)
-        return [effect(("k", c.operation))]
+        return [effect(("k", c.data))]
 
     def policy(intent: Intent, record: Any) -> Any:
         if source == "on_unresolved":
@@ -1026,7 +1026,7 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
     def intents(c: Committed) -> Iterable[Intent]:
         check("intents")
         for n in range(3):
-            key: Key = (c.operation, n)
+            key: Key = (c.data, n)
             yield Intent(key, run(key), unused() if n % 2 else None)
             check("iterable")
 
@@ -1135,9 +1135,7 @@ def test_concurrent_recoveries_run_each_effect_once(j: Journal) -> None:
     append(j, *range(15))
     runs = {n: Stub(n) for n in range(15)}
     calls = [
-        BackgroundCall(
-            lambda: j.recover(0, intents=lambda c: [Intent(("k", c.operation), runs[c.operation], unused())])
-        )
+        BackgroundCall(lambda: j.recover(0, intents=lambda c: [Intent(("k", c.data), runs[c.data], unused())]))
         for _ in range(4)
     ]
     results = [call.result() for call in calls]
@@ -1149,7 +1147,7 @@ def test_concurrent_recoveries_run_each_effect_once(j: Journal) -> None:
 def test_recovery_writes_an_intent_and_an_outcome_for_each_effect(j: Journal) -> None:
     append(j, "a", "b", "c")
 
-    j.recover(0, intents=lambda c: [effect((c.operation, n)) for n in (1, 2)])
+    j.recover(0, intents=lambda c: [effect((c.data, n)) for n in (1, 2)])
 
     keys = [(name, n) for name in "abc" for n in (1, 2)]
     positions = [[e.position for e in j.history(key)] for key in keys]
@@ -1164,7 +1162,7 @@ def test_outcome_and_next_intent_share_a_commit(j: Journal, reconcile: Any, per_
 
     settled = j.recover(
         0,
-        intents=lambda c: [Intent((c.operation, n), Stub(n), reconcile) for n in range(per_operation)],
+        intents=lambda c: [Intent((c.data, n), Stub(n), reconcile) for n in range(per_operation)],
     )
 
     assert settled.ran == 6 * per_operation
@@ -1213,7 +1211,7 @@ def test_generator_resumes_only_after_yielded_intent_runs(j: Journal) -> None:
         return f"msg-{source}"
 
     def intents(committed: Committed) -> Iterable[Intent]:
-        for source in committed.operation:
+        for source in committed.data:
             yield Intent(("mail", source), run=lambda: send(source), reconcile=lambda signal: None)  # noqa: B023 - late binding is under test
 
     j.recover(intents=intents)

@@ -26,13 +26,13 @@ def append(j: Journal, *operations: Any, stream: str = "s") -> None:
 
 
 def intent_per_operation(run: Any, reconcile: Any = None, **options: Any) -> Intents:
-    return lambda c: [Intent(("k", c.operation), run, reconcile, **options)]
+    return lambda c: [Intent(("k", c.data), run, reconcile, **options)]
 
 
 def by_operation(**intents: Iterable[Intent] | Callable[[], Iterable[Intent]]) -> Intents:
 
     def give(c: Committed) -> Iterable[Intent]:
-        given = intents[c.operation]
+        given = intents[c.data]
         return given() if callable(given) else given
 
     return give
@@ -108,7 +108,7 @@ def test_concurrency_limit_is_never_exceeded(j: Journal, concurrency: int) -> No
         return work
 
     recovery = BackgroundCall(
-        lambda: j.recover(0, intents=lambda c: [Intent(("k", c.operation), run(c.operation))], concurrency=concurrency)
+        lambda: j.recover(0, intents=lambda c: [Intent(("k", c.data), run(c.data))], concurrency=concurrency)
     )
     for _ in range(concurrency):
         assert entered.acquire(timeout=TIMEOUT_SECONDS)
@@ -133,7 +133,7 @@ def test_effects_of_one_operation_run_in_order(j: Journal) -> None:
 
     settled = j.recover(
         0,
-        intents=lambda c: [Intent((c.operation, n), run(f"{c.operation}{n}")) for n in range(4)],
+        intents=lambda c: [Intent((c.data, n), run(f"{c.data}{n}")) for n in range(4)],
         concurrency=3,
     )
 
@@ -149,7 +149,7 @@ def test_each_intent_is_durable_before_its_run(j: Journal) -> None:
     def run(number: int, n: int) -> Callable[[], None]:
         return lambda: seen.append((phases(j, (number, n)), phases(j, (number, n - 1))))
 
-    j.recover(0, intents=lambda c: [Intent((c.operation, n), run(c.operation, n)) for n in (1, 2)], concurrency=4)
+    j.recover(0, intents=lambda c: [Intent((c.data, n), run(c.data, n)) for n in (1, 2)], concurrency=4)
 
     assert sorted(seen) == [(["intent"], [])] * 6 + [(["intent"], ["intent", "accepted"])] * 6
 
@@ -167,9 +167,9 @@ def test_intents_is_called_serially_in_log_order(j: Journal, facade: Facade) -> 
         yield Intent((number, 2), Stub(2))
 
     def intents(c: Committed) -> Iterator[Intent]:
-        requested.append(c.operation)
+        requested.append(c.data)
         threads.add(threading.get_ident())
-        return each(c.operation)
+        return each(c.data)
 
     settled = j.recover(0, intents=intents, concurrency=4)
 
@@ -200,9 +200,9 @@ def test_result_matches_sequential_recovery(j: Journal, open_journal: Any, tmp_p
             0,
             intents=lambda c: [
                 Intent(
-                    keys[c.operation],
+                    keys[c.data],
                     Stub("m"),
-                    None if keys[c.operation][0] == "often" else Stub(answers.get(str(keys[c.operation][0]), "found")),
+                    None if keys[c.data][0] == "often" else Stub(answers.get(str(keys[c.data][0]), "found")),
                 )
             ],
             concurrency=concurrency,
@@ -258,8 +258,8 @@ def test_lookahead_past_slow_operation_is_bounded(j: Journal) -> None:
         return answer
 
     def intents(c: Committed) -> Any:
-        requested.append(c.operation)
-        return iter([effect("slow", slow)] if c.operation == 0 else [])  # A list would be planned a page ahead.
+        requested.append(c.data)
+        return iter([effect("slow", slow)] if c.data == 0 else [])  # A list would be planned a page ahead.
 
     recovery = BackgroundCall(lambda: j.recover(0, intents=intents, concurrency=2))
     blocker.wait_until_entered()
@@ -280,7 +280,7 @@ def test_key_shared_by_many_operations_runs_once(j: Journal, reconcile: Any) -> 
 
     settled = j.recover(
         0,
-        intents=lambda c: [Intent(("own", c.operation), Stub(1)), Intent("shared", run, reconcile)],
+        intents=lambda c: [Intent(("own", c.data), Stub(1)), Intent("shared", run, reconcile)],
         concurrency=8,
     )
 
@@ -307,9 +307,7 @@ def test_keys_in_opposite_orders_do_not_deadlock(j: Journal) -> None:
 
     settled = j.recover(
         0,
-        intents=lambda c: [
-            Intent((key, c.operation // 4), Stub(key)) for key in (keys if c.operation % 2 else reversed(keys))
-        ],
+        intents=lambda c: [Intent((key, c.data // 4), Stub(key)) for key in (keys if c.data % 2 else reversed(keys))],
         concurrency=4,
     )
 
@@ -351,9 +349,7 @@ def test_concurrent_recoveries_and_direct_calls_run_each_effect_once(j: Journal)
     runs = {n: Stub(n) for n in range(30)}
     calls: list[BackgroundCall[Any]] = [
         BackgroundCall(
-            lambda: j.recover(
-                0, intents=lambda c: [Intent(("k", c.operation), runs[c.operation], unused())], concurrency=3
-            )
+            lambda: j.recover(0, intents=lambda c: [Intent(("k", c.data), runs[c.data], unused())], concurrency=3)
         )
         for _ in range(3)
     ]
@@ -392,7 +388,7 @@ def test_cursor_stays_before_first_unsettled_operation(j: Journal) -> None:
     recovery = BackgroundCall(
         lambda: j.recover(
             0,
-            intents=lambda c: [effect(("k", c.operation), blocker if c.operation == "b" else Stub("m"))],
+            intents=lambda c: [effect(("k", c.data), blocker if c.data == "b" else Stub("m"))],
             concurrency=2,
         )
     )
@@ -404,7 +400,7 @@ def test_cursor_stays_before_first_unsettled_operation(j: Journal) -> None:
     settled = recovery.result()
     assert stop_of(settled) == (1, 2, ("k", "b"), "unresolved")
     assert counts(settled) == (3, 0, 0, 0, 0)
-    again = j.recover(settled, intents=lambda c: [effect(("k", c.operation), unused(), Stub("m-2"))], concurrency=2)
+    again = j.recover(settled, intents=lambda c: [effect(("k", c.data), unused(), Stub("m-2"))], concurrency=2)
     assert (again, counts(again)) == (4, (0, 2, 1, 0, 0))
 
 
@@ -619,7 +615,7 @@ def test_progress_is_reported_on_calling_thread(j: Journal, facade: Facade) -> N
 
     def intents(c: Committed) -> list[Intent]:
         threads.add(threading.get_ident())
-        return [Intent(("k", c.operation), Stub(1))]
+        return [Intent(("k", c.data), Stub(1))]
 
     def progress(cursor: int, head: int) -> None:
         threads.add(threading.get_ident())
@@ -654,7 +650,7 @@ def test_intents_exception_waits_for_earlier_operations(j: Journal) -> None:
     requested = threading.Event()
 
     def intents(c: Committed) -> list[Intent]:
-        if c.operation == "a":
+        if c.data == "a":
             return [effect("a1", blocker), effect("a2")]
         requested.set()
         raise boom
@@ -674,7 +670,7 @@ def test_earlier_stop_takes_precedence_over_exception(j: Journal) -> None:
     requested = threading.Event()
 
     def intents(c: Committed) -> list[Intent]:
-        if c.operation == "a":
+        if c.data == "a":
             return [effect("a", blocker)]
         requested.set()
         raise Boom("cannot decide")
@@ -710,12 +706,12 @@ def test_callback_error_waits_for_earlier_operations(j: Journal, source: str) ->
 
     def intents(c: Committed) -> Any:
         if source == "iterator":
-            return each(c.operation)
-        if c.operation in booms and source == "not an intent":
-            return [effect(("k", c.operation)), "intent"]
-        if c.operation in booms and source == "not iterable":
+            return each(c.data)
+        if c.data in booms and source == "not an intent":
+            return [effect(("k", c.data)), "intent"]
+        if c.data in booms and source == "not iterable":
             return 5
-        return [effect(("k", c.operation))]
+        return [effect(("k", c.data))]
 
     with pytest.raises((Boom, TypeError)) as caught:
         j.recover(0, intents=intents, on_unresolved=policy, on_uncertain=on_uncertain, concurrency=3)
@@ -733,7 +729,7 @@ def test_decode_error_waits_for_earlier_operations(open_journal: Callable[..., J
     j = open_journal()
     append(j, 1, 2, "three", 4)
     j.close()
-    j = open_journal(operation=int)
+    j = open_journal(events=int)
 
     with pytest.raises(InvalidOperationError) as caught:
         j.recover(0, intents=intent_per_operation(Stub(1)), concurrency=3)

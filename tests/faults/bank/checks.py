@@ -17,7 +17,7 @@ REFUSED_CUSTOMER = "cat"
 def check_money(j: Journal, deposits: int) -> None:
     balances: Counter[str] = Counter()
     for event in j.read():
-        balances[event.stream] += event.operation["cents"]
+        balances[event.stream] += event.data["cents"]
         assert balances[event.stream] >= 0, f"overdrawn: {event}"
     assert balances.total() == deposits, f"the accounts hold {balances.total()} of {deposits} cents"
     assert list(j.verify()) == []
@@ -27,7 +27,7 @@ def check_transfers(j: Journal, acknowledged: list[tuple[int, dict[str, Any]]]) 
     """Check that each acknowledged transfer is stored once, at the position that its client received."""
     stored = defaultdict(list)
     for event in j.read():
-        stored[event.op_id].append((event.position, event.stream, event.operation["cents"]))
+        stored[event.op_id].append((event.position, event.stream, event.data["cents"]))
     for position, transfer in acknowledged:
         changes = [
             (f"account-{transfer['source']}", -transfer["cents"]),
@@ -51,16 +51,16 @@ def check_statements(j: Journal, path: Path, *, is_complete: bool) -> None:
         (checkpoint,) = db.execute("SELECT position FROM journal_read_models").fetchone()
         lines = db.execute("SELECT * FROM lines ORDER BY position").fetchall()
     events = [event for event in j.read() if is_complete or event.position <= checkpoint]
-    expected = [(event.stream, event.position, event.op_id, event.operation["cents"]) for event in events]
+    expected = [(event.stream, event.position, event.op_id, event.data["cents"]) for event in events]
     assert lines == expected, f"wrong read model: {len(lines)} lines for {len(events)} events"
 
 
 def check_jobs(app: App) -> int:
     """Check that each event has one job for its reaction, and that only refused mails failed. Return their number."""
     expected = [
-        (REACTIONS[event.operation["type"]], f"{event.stream}/{event.epoch}/{event.op_id}")
+        (REACTIONS[event.data["type"]], f"{event.stream}/{event.epoch}/{event.op_id}")
         for event in app.journal.read()
-        if event.operation["type"] in REACTIONS
+        if event.data["type"] in REACTIONS
     ]
     jobs = list(app.jobs())
     assert sorted((job.handler, job.id) for job in jobs) == sorted(expected), "the jobs do not match the events"
@@ -77,9 +77,9 @@ def check_mails(app: App, subjects: list[str], uncertain_max: int) -> str:
     for event in app.journal.read():
         if f"{event.stream}/{event.epoch}/{event.op_id}" in failed:
             continue
-        if event.operation["type"] == "Opened":
+        if event.data["type"] == "Opened":
             due.add(f"Welcome {event.stream.removeprefix('account-')}")
-        elif event.operation["type"] in REACTIONS:
+        elif event.data["type"] in REACTIONS:
             due.add(f"Receipt {event.op_id}")
     uncertain = {arguments["subject"] for arguments in uncertain_arguments(app.journal)}
     missing = due - set(subjects)

@@ -146,7 +146,7 @@ class Client:
         """Return a reaction's job once it has reached the provider. An earlier lookup would do the workers' relaying."""
         if any(entry.request.key in job.texts for entry in reversed(self._provider.entries)):
             for event in self.app.journal.read(purchases.ORDERS, backwards=True):
-                if event.operation.id == job.id:
+                if event.data.id == job.id:
                     return self._service.handlers[job.handler].job(event)
         return None
 

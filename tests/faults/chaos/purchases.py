@@ -59,7 +59,7 @@ def violations(journal: Journal, directory: Path, *, is_final: bool = False) -> 
     if applied != (stored if is_final else stored[: len(applied)]):
         yield f"the read model has the events {applied} instead of {stored}"
 
-    counts = Counter((event.stream, event.operation.id) for event in events)
+    counts = Counter((event.stream, event.data.id) for event in events)
     for (stream, name), count in counts.items():
         if count > 1:
             yield f"{name} has {count} events in {stream}"
@@ -68,6 +68,6 @@ def violations(journal: Journal, directory: Path, *, is_final: bool = False) -> 
 
     level = 0
     for event in moves:
-        if event.operation.before != level:
-            yield f"{event.operation} was decided on an old state"
-        level += event.operation.amount
+        if event.data.before != level:
+            yield f"{event.data} was decided on an old state"
+        level += event.data.amount

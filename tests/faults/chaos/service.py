@@ -119,7 +119,7 @@ class Service:
         self.app = App(
             site.location,
             state=stock.REDUCER,
-            operation=purchases.Placed | purchases.Paid | stock.Moved,
+            events=purchases.Placed | purchases.Paid | stock.Moved,
             grace=GRACE,
             run_timeout=RUN_TIMEOUT,
             retention=RETENTION,
@@ -338,7 +338,7 @@ class Service:
 
         @self._handler(purchases.Placed)
         def purchase(event: Committed[purchases.Placed]) -> Receipts:
-            name = event.operation.id
+            name = event.data.id
             try:
                 app.journal.execute(stock.reserve, name)
             except stock.SoldOut:
@@ -351,7 +351,7 @@ class Service:
 
         @self._handler(purchases.Paid)
         def thanks(event: Committed[purchases.Paid]) -> Receipts:
-            return charge(f"{event.operation.id}/charge")
+            return charge(f"{event.data.id}/charge")
 
 
 def priority_of(name: str) -> int:

@@ -121,12 +121,12 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
 
     def intents(self, committed: Committed) -> list[Intent]:
         key = key_of(committed)
-        if committed.operation.kind == "idempotent":
+        if committed.data.kind == "idempotent":
             return [Intent(key, run=lambda: self.find(key) or self.deliver(key))]
         return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda _: self.find(key))]
 
     def open(self) -> Journal:
-        return journal.open(self.path, operation=Work, wait_timeout=WAIT_SECONDS)
+        return journal.open(self.path, events=Work, wait_timeout=WAIT_SECONDS)
 
 
 def random_delay() -> None:
@@ -184,7 +184,7 @@ def work(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
                 case "again" if worker.own:
                     before = rng.choice(worker.own)
                     with contextlib.suppress(JournalBusyError):  # The original append remains committed.
-                        again = j.append(before.stream, before.operation, op_id=before.op_id)
+                        again = j.append(before.stream, before.data, op_id=before.op_id)
                         assert isinstance(again, Committed)
                         assert (again.position, again.repeated) == (before.position, True)
                 case "mine" if worker.own:
@@ -215,7 +215,7 @@ def work_in_tasks(workspace: SoakWorkspace, name: str, rng: random.Random) -> No
     """Append operations and run effects in asyncio tasks, cancelling some of the calls."""
 
     async def main() -> None:
-        opening = journal.open_async(workspace.path, operation=Work, wait_timeout=WAIT_SECONDS)
+        opening = journal.open_async(workspace.path, events=Work, wait_timeout=WAIT_SECONDS)
         async with opening as a, asyncio.TaskGroup() as group:
             for number in range(TASKS):
                 group.create_task(run_task(Worker(workspace, f"{name}.{number}", rng), a))

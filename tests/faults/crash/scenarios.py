@@ -207,7 +207,7 @@ def append_to_state(workspace: Workspace, injector: CrashInjector) -> None:
         with injector.armed():
             Service(workspace).append(j, "queryable", "last")
             j.load(STREAM)
-        assert j.load(STREAM).state == [committed.operation.content for committed in j.read(STREAM)]
+        assert j.load(STREAM).state == [committed.data.content for committed in j.read(STREAM)]
 
 
 def save_cursor(workspace: Workspace, injector: CrashInjector) -> None:

@@ -204,7 +204,7 @@ def check_effects(workspace: SoakWorkspace, found: FinalState) -> None:
             assert record.proof in messages, key
         else:
             assert (record.phase, messages) == ("uncertain", []), key
-        if committed.operation.kind == "once":
+        if committed.data.kind == "once":
             assert len(messages) <= 1, f"{key} was delivered {len(messages)} times"
     assert deliveries == {}, "delivered without an operation"
 

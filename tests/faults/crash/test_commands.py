@@ -46,7 +46,7 @@ def transfer(tx: Transaction, sender: str, recipient: str, cents: int) -> None:
 
 
 def describe(events: list[Any]) -> list[Any]:
-    return [[event.position, event.stream, event.operation, event.metadata] for event in events]
+    return [[event.position, event.stream, event.data, event.metadata] for event in events]
 
 
 def answer(j: Journal, request: Request, round_number: int) -> dict[str, Any]:
@@ -113,9 +113,9 @@ def race(processes: Processes, location: str, answers: Path) -> list[Request]:
 def check_balances(events: list[Committed]) -> None:
     balances: Counter[str] = Counter()
     for event in events:
-        if "before" in event.operation:
-            assert event.operation["before"] == balances[event.stream], f"decided on an old state: {event}"
-        balances[event.stream] += event.operation["cents"]
+        if "before" in event.data:
+            assert event.data["before"] == balances[event.stream], f"decided on an old state: {event}"
+        balances[event.stream] += event.data["cents"]
         assert balances[event.stream] >= 0, f"overdrawn: {event}"
     assert balances.total() == DEPOSIT_CENTS * len(ACCOUNTS)
 
@@ -125,9 +125,9 @@ def check_request(request: Request, events: list[Committed], answers: list[dict[
         assert not any(each["events"] for each in answers), f"{request} was acknowledged and is lost"
         return
     debit, credit = events
-    assert (debit.stream, debit.operation["cents"]) == (request.sender, -request.cents)
+    assert (debit.stream, debit.data["cents"]) == (request.sender, -request.cents)
     assert credit.stream == request.recipient
-    assert credit.operation == {"cents": request.cents, "run": debit.operation["run"]}
+    assert credit.data == {"cents": request.cents, "run": debit.data["run"]}
     assert sum(each["is_new"] for each in answers) <= 1
     assert answers[-1]["events"]
     # A refusal leaves the key free. It is wrong only after a success, and the answers of one round have no order.

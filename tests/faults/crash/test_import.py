@@ -36,7 +36,7 @@ def webhook_rows() -> list[dict[str, Any]]:
             "stream": webhook["event"],
             "op_id": f"{webhook['delivery']}/{number}",
             "at": 1_557_933_640_123_456_789 + number * 3_600 * 10**9,
-            "operation": webhook["payload"],
+            "data": webhook["payload"],
             "actor": "github",
             "metadata": {"correlation_id": webhook["delivery"]},
         }

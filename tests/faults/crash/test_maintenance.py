@@ -1,4 +1,4 @@
-"""Crashes during `vacuum`, `rebuild`, `backup` and `restore`."""
+"""Crashes during `vacuum`, `reindex`, `backup` and `restore`."""
 
 import itertools
 import os
@@ -38,8 +38,8 @@ def vacuum(workspace: Workspace, injector: CrashInjector) -> None:
     replace(workspace, injector, "vacuum")
 
 
-def rebuild(workspace: Workspace, injector: CrashInjector) -> None:
-    replace(workspace, injector, "rebuild")
+def reindex(workspace: Workspace, injector: CrashInjector) -> None:
+    replace(workspace, injector, "reindex")
 
 
 def back_up(workspace: Workspace, injector: CrashInjector) -> None:
@@ -78,7 +78,7 @@ def inspect_journal(workspace: Workspace) -> State:
 
 def inspect_copy(path: str) -> tuple[int, list[str], list[str], bool]:
     """Return a copy's head before its gap, its operation IDs and findings, and whether it is marked as restored."""
-    with journal.open(path, operation=Delivery, create=False) as j:
+    with journal.open(path, events=Delivery, create=False) as j:
         restored = j.restored()
         operations = [committed.op_id for committed in j.read()]
         (gap,) = (entry for entry in j.log() if entry.kind == "gap")
@@ -90,8 +90,8 @@ def inspect_copy(path: str) -> tuple[int, list[str], list[str], bool]:
         )
 
 
-@pytest.mark.parametrize("act", [vacuum, rebuild], ids=lambda act: act.__name__)
-def test_crash_during_vacuum_or_rebuild_preserves_the_journal(
+@pytest.mark.parametrize("act", [vacuum, reindex], ids=lambda act: act.__name__)
+def test_crash_during_vacuum_or_reindex_preserves_the_journal(
     processes: Processes, workspace: Workspace, act: Act
 ) -> None:
     """The next `open` removes temporary files, recovery works and the call can be repeated."""
@@ -171,7 +171,7 @@ def test_copy_cannot_be_written_until_its_gap_fits_on_the_disk(processes: Proces
 
 def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None]:
     service = Service(workspace, check_intent=False)
-    with journal.open(path, operation=Delivery) as j:
+    with journal.open(path, events=Delivery) as j:
         assert j.recover(intents=service.intents, on_uncertain="accept") == 0  # No found result is accepted yet.
         j.confirm_restored()
         settled = j.recover(intents=service.intents, on_uncertain="accept")
@@ -206,7 +206,7 @@ def fill_disk(workspace: Workspace) -> list[str]:
             j.append(STREAM, Delivery("authoritative", "x" * 2_000), op_id=f"{number}")
         before = resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, before[1]))
-        for call in (j.vacuum, j.rebuild, lambda: j.backup(path_in(workspace, BACKUP))):
+        for call in (j.vacuum, j.reindex, lambda: j.backup(path_in(workspace, BACKUP))):
             try:
                 call()
             except journal.JournalError as error:
@@ -215,7 +215,7 @@ def fill_disk(workspace: Workspace) -> list[str]:
         assert {path.name for path in workspace.path.iterdir()} == JOURNAL_FILES
         assert not [path for path in workspace.path.parent.iterdir() if BACKUP in path.name]
         j.vacuum()
-        j.rebuild()
+        j.reindex()
         assert j.backup(path_in(workspace, BACKUP)) == j.head() == 100
         assert list(j.verify()) == []
     return raised
@@ -238,11 +238,11 @@ def work_and_replace(workspace: Workspace) -> None:
         for number in range(3):
             threading.Thread(target=work, args=(number,), daemon=True).start()
         for count in itertools.count():
-            (j.vacuum if count % 2 else j.rebuild)()
+            (j.vacuum if count % 2 else j.reindex)()
             send_to_parent("replaced")
 
 
-def test_random_kills_during_vacuum_and_rebuild_lose_nothing(processes: Processes, workspace: Workspace) -> None:
+def test_random_kills_during_vacuum_and_reindex_lose_nothing(processes: Processes, workspace: Workspace) -> None:
     """The invariants hold after each kill of a service under load."""
     for number in range(12):
         working = processes.start(work_and_replace, workspace)

@@ -81,7 +81,7 @@ def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
     assert migrate(location) == 8
     with journal.open(location) as j:
         assert [entry.kind for entry in j.log()] == [*kinds, "durability/pause"]
-        assert [event.operation for event in j.read("orders")] == ["book"]
+        assert [event.data for event in j.read("orders")] == ["book"]
         assert list(j.verify()) == []
     with contextlib.closing(OtherVersion(ROOT)) as current:
         current.run(f"location = {location!r}" + SHOP + "job.deliver('approval', 'yes'); app.recover()")

@@ -72,7 +72,7 @@ def random_action(
                 own.append(committed)
         case "again" if own:
             again = rng.choice(own)
-            service.append(j, again.operation.provider, again.op_id)
+            service.append(j, again.data.provider, again.op_id)
             service.settle(j, again)
         case "other":
             # Another thread or process may be running this effect.

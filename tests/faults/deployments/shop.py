@@ -135,13 +135,13 @@ def fulfil(order: Order) -> None:
 
 @app.reaction(Placed, name="invoice", start="beginning")
 def invoice(event: Committed[Placed]) -> None:
-    account(event.stream, "invoice", total(event.operation))
+    account(event.stream, "invoice", total(event.data))
 
 
 @app.read_model(lambda: sqlite3.connect("sales.db"), reset=TABLES)
 def sales(db: sqlite3.Connection, event: Committed[Any]) -> None:
-    if not isinstance(event.operation, Paid):
-        row = (event.stream, total(event.operation))
+    if not isinstance(event.data, Paid):
+        row = (event.stream, total(event.data))
         db.execute("INSERT INTO sales VALUES (?, ?)", row)
 
 

@@ -62,7 +62,7 @@ def create_app(path: str, clock: ManualClock, cards: FakeProvider) -> App:
     def fulfil(event: Committed[Placed]) -> None:
         reserved = []
         try:
-            for item in event.operation.items:
+            for item in event.data.items:
                 app.journal.execute(reserve, item)
                 reserved.append(item)
         except Refused:
@@ -100,7 +100,7 @@ def test_order_service_is_right_after_each_crash(tmp_path: Path) -> None:
             fast_forward(app, clock)
             journal.append("stock-ink", Moved(1), op_id="late")
 
-            moves = [[each.operation.count for each in journal.read(f"stock-{item}")] for item in ("pen", "ink", "cup")]
+            moves = [[each.data.count for each in journal.read(f"stock-{item}")] for item in ("pen", "ink", "cup")]
             assert moves == [[1, -1, 1], [1], [1, -1]]
             assert [journal.load(order).state for order in ("order-1", "order-2")] == ["expired", "paid"]
             assert [job.status for job in app.jobs()] == ["completed"] * 4

@@ -130,7 +130,7 @@ def follow(opened: Any, role: Role, file: Path, after: int) -> None:
     for event in opened.follow(role.follows, after=after):
         now = time.monotonic_ns()
         append_line(file, Call(now, now, Followed(role.name, *summarize([event]))))
-        if event.operation.write_id == LAST_WRITE_ID:
+        if event.data.write_id == LAST_WRITE_ID:
             return
 
 
@@ -138,7 +138,7 @@ def serve(location: Any, role: Role, file: Path, after: int, bug: Bug | None) ->
     """Run a round for each message, which has its streams and the point around a commit at which to crash."""
     state_cache.STATES_MAX = role.cached_states  # type: ignore[misc]  # child process only
     api: Any = AsyncFacade() if role.is_async else journal
-    with api.open(location, operation=Event, state=role.reducer) as opened:
+    with api.open(location, events=Event, state=role.reducer) as opened:
         if bug:
             bug(opened)
         injector = CrashInjector(NEVER)

@@ -41,7 +41,7 @@ class Seen(NamedTuple):
 
 
 def summarize(events: Iterable[Committed[Event]]) -> list[Seen]:
-    return [Seen(event.position, event.stream, event.sequence, event.operation.write_id) for event in events]
+    return [Seen(event.position, event.stream, event.sequence, event.data.write_id) for event in events]
 
 
 class Wrote(msgspec.Struct, tag=True):
@@ -93,10 +93,10 @@ class Log:
         self.writes: dict[str, list[Seen]] = defaultdict(list)
         self.states: dict[str, list[int]] = defaultdict(lambda: [0])  # by sequence
         for event, seen in zip(events, summarize(events), strict=True):
-            self._add(event.operation, seen)
+            self._add(event.data, seen)
         for event in events:
-            stored = self.writes[event.operation.write_id]
-            assert [each.stream for each in stored] == event.operation.streams, f"partial or repeated write: {stored}"
+            stored = self.writes[event.data.write_id]
+            assert [each.stream for each in stored] == event.data.streams, f"partial or repeated write: {stored}"
             assert stored[-1].position - stored[0].position == len(stored) - 1, f"interleaved write: {stored}"
 
     def _add(self, event: Event, seen: Seen) -> None:

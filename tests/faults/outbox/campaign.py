@@ -45,13 +45,11 @@ class Service:
         self.paid: list[tuple[str, str, int]] = []
         self.worked: set[int] = set()
         total = journal.Reducer(initial=int, apply=_apply, type=int, prefix="order-")
-        self.app = app = App(
-            location, operation=Refund | Note, state=total, authorize=lambda actor, *_: actor == "admin"
-        )
+        self.app = app = App(location, events=Refund | Note, state=total, authorize=lambda actor, *_: actor == "admin")
 
         @app.reaction(Refund, name="pay")
         def pay(event: Committed[Refund]) -> None:
-            self.paid.append((event.stream, event.op_id, event.operation.cents))
+            self.paid.append((event.stream, event.op_id, event.data.cents))
 
         @app.handler(name="work")
         def work(number: int) -> None:
@@ -142,7 +140,7 @@ def _check_admitted(service: Service) -> None:
         assert len(event.stream.encode()) <= sizes.STREAM_BYTES_MAX
         assert len(event.op_id.encode()) <= sizes.OP_ID_BYTES_MAX
         assert "$imported" not in event.metadata
-    refunds = [(each.stream, each.op_id, each.operation.cents) for each in events if isinstance(each.operation, Refund)]
+    refunds = [(each.stream, each.op_id, each.data.cents) for each in events if isinstance(each.data, Refund)]
     assert sorted(service.paid) == sorted(refunds)
     assert 999_999 not in [cents for _, _, cents in refunds], "ambiguous JSON was admitted"
     assert j.load("order-1").state == sum(cents for stream, _, cents in refunds if stream == "order-1")

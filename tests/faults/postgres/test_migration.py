@@ -135,7 +135,7 @@ def test_enqueuer_keeps_its_entries_but_cannot_add_one_from_an_older_snapshot(
         old_version.run(f"j.enqueue(connection, 'orders', 'ink', op_id='3', actor={actor!r})")
     with journal.open(old) as j:
         j.drain()
-        assert [event.operation for event in j.read()] == ["book", "pen"]
+        assert [event.data for event in j.read()] == ["book", "pen"]
 
 
 def test_hostile_entries_of_the_old_version_are_admitted_or_refused(old: str, old_version: OtherVersion) -> None:

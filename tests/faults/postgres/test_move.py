@@ -422,7 +422,7 @@ def test_nul_and_largest_values_survive_a_round_trip(new_postgres_url: Any, tmp_
     query = "SELECT position, digest, checksum FROM log ORDER BY position"
     assert sql(target, query) == sql(source, query)
     with journal.open(target) as j:
-        assert [(one.op_id, one.operation == value) for one in j.read(name[:255])] == [(name, True)]
+        assert [(one.op_id, one.data == value) for one in j.read(name[:255])] == [(name, True)]
         assert [(one.key, one.proof) for one in j.effects()] == [(name, value[:65_529])]
 
 

@@ -53,7 +53,7 @@ def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction
         long.commit()
         assert j.drain() == 1
         tail()
-        assert [one.operation for one in seen] == [*expected, -1]
+        assert [one.data for one in seen] == [*expected, -1]
         assert [(entry.op_id, bool(entry.reason)) for entry in j.outbox()] == [("7", True)]
         assert list(j.verify()) == []
 

@@ -178,7 +178,7 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
                 yield f"the first recovery returned {first!r} and the second {second!r}"
             uncertain = {json.dumps(record.key) for record in j.effects(phase="uncertain")}
             for committed in j.read(STREAM, after=j.floor()):
-                name = json.dumps(committed.effect_key(committed.operation["kind"]))
+                name = json.dumps(committed.effect_key(committed.data["kind"]))
                 if deliveries[name] != 1 and not (deliveries[name] == 0 and name in uncertain):
                     yield f"{name} was delivered {deliveries[name]} times"
             yield from separated_commands(j)

@@ -30,7 +30,7 @@ class Providers:
 
     def intent(self, committed: Committed, failure: Exception | None = None) -> Intent:
         """Return the operation's effect. If `failure` is given, the first run raises it."""
-        kind = committed.operation["kind"]
+        kind = committed.data["kind"]
         key = committed.effect_key(kind)
         name = json.dumps(key)
         failures = [] if failure is None else [failure]

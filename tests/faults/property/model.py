@@ -49,7 +49,7 @@ class Operation:
     op_id: str
     actor: str
     at: int
-    operation: Any
+    data: Any
     epoch: int = 1
 
 
@@ -179,7 +179,7 @@ class Model:
         for op_id, operation in drafts:
             if op_id in known:
                 first = known[op_id]
-                if (first.operation, first.actor) != (operation, actor):
+                if (first.data, first.actor) != (operation, actor):
                     raise ExpectedError("IdentityConflictError", stream=stream, op_id=op_id)
                 results.append((first, True))
                 continue
@@ -200,7 +200,7 @@ class Model:
         repeats = []
         for stream, op_id, operation in triples:
             if first := self.find(stream, op_id):
-                if (first.operation, first.actor) != (operation, ""):
+                if (first.data, first.actor) != (operation, ""):
                     raise ExpectedError("IdentityConflictError", stream=stream, op_id=op_id)
                 repeats.append(first)
         if repeats:
@@ -223,7 +223,7 @@ class Model:
         head = self.head
         for row in rows:
             if self.find(row["stream"], row["op_id"]) is None:
-                new = self._add_operation(row["stream"], row["op_id"], row["operation"], row["actor"], row["at"])
+                new = self._add_operation(row["stream"], row["op_id"], row["data"], row["actor"], row["at"])
                 self.imported.add(new.position)
         return self.head - head
 
@@ -260,7 +260,7 @@ class Model:
         """Return the state, cursor and sequence of a stream whose reducer collects its operations."""
         present = self.present(stream)
         cursor = present[-1].position if present else 0
-        return [o.operation for o in present], cursor, len(present)
+        return [o.data for o in present], cursor, len(present)
 
     def read(self, stream: str | None = None, after: int = 0, limit: int | None = None) -> list[Operation]:
         self.check_cursor(after)

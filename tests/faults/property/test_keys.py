@@ -39,7 +39,7 @@ def journal_with(found: list[Key]) -> Iterator[Journal]:
     with temporary_directory() as directory, open_quietly(directory / "journal") as j:
         j.append_all("s", [(str(index), index) for index in range(len(found))])
         intents = [Intent(key, unused(), unused()) for key in found]
-        settled = j.recover(0, intents=lambda committed: [intents[committed.operation]], on_unresolved="pass")
+        settled = j.recover(0, intents=lambda committed: [intents[committed.data]], on_unresolved="pass")
         assert settled.passed == len(found)
         yield j
 

@@ -137,7 +137,7 @@ def plain_operation(c: Any) -> tuple[Any, ...]:
     if isinstance(c, AlreadyCommitted):
         return (c.stream, c.sequence, c.position, c.op_id, c.actor)
     assert isinstance(c, Committed)
-    return (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.operation, c.epoch, c.repeated)
+    return (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.data, c.epoch, c.repeated)
 
 
 def plain_outcome(outcome: Any) -> tuple[Any, ...]:
@@ -286,17 +286,17 @@ class JournalMachine(RuleBasedStateMachine):
 
     def import_events(self, drafts: list[Triple]) -> None:
         """Import rows. One whose ID is stored, or is in an earlier row, repeats that content and actor."""
-        known = {(o.stream, o.op_id): (o.operation, o.actor) for o in self.model.present()}
+        known = {(o.stream, o.op_id): (o.data, o.actor) for o in self.model.present()}
         rows = []
         for stream, op_id, drawn in drafts:
             content, actor = known.setdefault((stream, op_id), (drawn, ""))
-            rows.append({"stream": stream, "op_id": op_id, "operation": content, "actor": actor, "at": IMPORTED_AT})
+            rows.append({"stream": stream, "op_id": op_id, "data": content, "actor": actor, "at": IMPORTED_AT})
         self.compare(lambda: self.model.import_events(rows), lambda: self.j.import_events(rows))
 
     def as_stored(self, stream: str, op_id: str, content: Any) -> Triple:
         """Return a triple with the stored content if its ID is used, because random content rarely makes a repeat."""
         stored = self.model.find(stream, op_id)
-        return stream, op_id, stored.operation if stored else content
+        return stream, op_id, stored.data if stored else content
 
     @precondition(lambda self: self.reducers)
     @rule(
@@ -332,7 +332,7 @@ class JournalMachine(RuleBasedStateMachine):
         self.compare(
             lambda: self.results([(o, True)]),
             lambda: [
-                plain_operation(self.j.append(o.stream, o.operation, op_id=o.op_id, actor=o.actor, expected=o.sequence))
+                plain_operation(self.j.append(o.stream, o.data, op_id=o.op_id, actor=o.actor, expected=o.sequence))
             ],
         )
 
@@ -452,7 +452,7 @@ class JournalMachine(RuleBasedStateMachine):
         plan: Plan = {}
         for operation in self.model.operations:
             plan[operation.position] = []
-            for index in operation.operation["keys"]:
+            for index in operation.data["keys"]:
                 key = KEYS[index]
                 guarantee, run, reconcile, drawn = scripts[key]
                 record = self.model.records.get(key)

@@ -89,7 +89,7 @@ def recover(
     providers = Providers(kinds)
 
     def intents(committed: Committed) -> Any:
-        made = [providers.intent(number) for number in committed.operation]
+        made = [providers.intent(number) for number in committed.data]
         return made if committed.sequence % 3 else iter(made)
 
     with open_quietly(path) as j:

@@ -71,7 +71,7 @@ class Model:
         """Switch to a process, which keeps the cache from its last run."""
         self.stop()
         self.version = version
-        self.j: Any = journal.open(self.path, operation=int, state=reducer(version, every))
+        self.j: Any = journal.open(self.path, events=int, state=reducer(version, every))
         self.is_open = True
         self.patch.setattr(state_cache, "STATES_BYTES_MAX", cache_bytes)
         self.j._handle.hooks.states = self.caches.setdefault((process, version), state_cache.StateCache())
@@ -120,7 +120,7 @@ class Model:
             assert len(errors) == numbers.count(REJECTED)
         before = len(self.numbers[stream])
         after = j.read(stream, after=self.floors.get(stream, 0))
-        self.numbers[stream] += [one.operation for one in after if one.sequence > before]
+        self.numbers[stream] += [one.data for one in after if one.sequence > before]
 
     def load(self, stream: str) -> None:
         numbers = self.numbers[stream]

@@ -114,11 +114,11 @@ def test_union_is_refused_or_each_event_reads_back_as_its_class(declared: list[D
     with imported(program_of(declared)) as program:
         if shares_a_tag(declared):
             with pytest.raises(TypeError, match="same tag"):
-                journal.open(":memory:", operation=program.ALL)
+                journal.open(":memory:", events=program.ALL)
             return
-        with journal.open(":memory:", operation=program.ALL) as j:
+        with journal.open(":memory:", events=program.ALL) as j:
             j.append_all("s", [(str(number), event) for number, event in enumerate(program.EVENTS)])
-            assert [each.operation for each in j.read()] == program.EVENTS
+            assert [each.data for each in j.read()] == program.EVENTS
             assert list(j.verify(deep=True)) == []
 
 
@@ -131,12 +131,12 @@ def test_added_type_does_not_take_named_events(
     assume(not shares_a_tag(declared) and (len(old) > 1 or old[0].label))
     path = tmp_path_factory.mktemp("journal")
     with imported(program_of(declared)) as program:
-        with journal.open(path, operation=program.ALL_BUT_LAST) as j:
+        with journal.open(path, events=program.ALL_BUT_LAST) as j:
             j.append_across([(str(number), "1", event) for number, event in enumerate(program.EVENTS[:-1])])
-        with journal.open(path, operation=program.ALL) as j:
+        with journal.open(path, events=program.ALL) as j:
             for number, each in enumerate(old):
                 try:
-                    assert next(j.read(str(number))).operation == program.EVENTS[number]
+                    assert next(j.read(str(number))).data == program.EVENTS[number]
                 except InvalidOperationError:
                     has_its_name = added.name == each.name or (each.label and added.label == each.label)
                     assert has_its_name or (len(old) == 1 and ": str = 'a'" in added.source)
@@ -162,7 +162,8 @@ def describe(j):
     found = {}
     for stream in j.streams():
         try:
-            event = next(j.read(stream)).operation
+            committed = next(j.read(stream))
+            event = committed.data if hasattr(committed, "data") else committed.operation  # Version 0.7 runs this too.
             found[stream] = f"{type(event).__qualname__} {event!r}"
         except journal.errors.InvalidOperationError:
             pass
@@ -186,7 +187,7 @@ def test_events_of_the_previous_release_read_as_they_did(
     stored, described = old_version.evaluate("stored, described")
     assert run("store", "migrate", path).exit_code == 0
 
-    with imported(source) as program, journal.open(path, operation=program.ALL, upcast=program.UPCAST) as j:
+    with imported(source) as program, journal.open(path, events=program.ALL, upcast=program.UPCAST) as j:
         readable = program.describe(j)
         assert described.items() <= readable.items()
         for number in stored:

@@ -67,7 +67,7 @@ def test_every_method_returns_the_value_unchanged(value: Any) -> None:
             assert isinstance(outcome, Accepted)
             committed = j.append("s", value, op_id="1")
             assert isinstance(committed, Committed)
-            answers = [outcome.proof, committed.operation, j.run_effect("r", lambda: value), j.step("p", lambda: value)]
+            answers = [outcome.proof, committed.data, j.run_effect("r", lambda: value), j.step("p", lambda: value)]
             again = j.effect("e", run=_never, reconcile=_never)
             assert isinstance(again, Accepted)
             answers += [again.proof, j.run_effect("r", _never), j.step("p", _never)]
@@ -75,7 +75,7 @@ def test_every_method_returns_the_value_unchanged(value: Any) -> None:
             record = j.record("e")
             assert record is not None
             answers += [record.proof, j.history("e")[-1].proof, j.run_effect("r", _never), j.step("p", _never)]
-            answers += [c.operation for c in j.read()]
+            answers += [c.data for c in j.read()]
 
     assert [repr(answer) for answer in answers] == [repr(value)] * len(answers)
 
@@ -139,7 +139,7 @@ def test_stream_and_op_id_together_identify_an_operation(pairs: list[tuple[str, 
             assert written.setdefault((stream, op_id), c.position) == c.position
 
         assert j.streams() == sorted({stream for stream, _ in pairs})
-        assert [[c.stream, c.op_id] for c in j.read()] == [c.operation for c in j.read()] == list(map(list, written))
+        assert [[c.stream, c.op_id] for c in j.read()] == [c.data for c in j.read()] == list(map(list, written))
         for stream in j.streams():
             own = [c.op_id for c in j.read(stream)]
             assert own == [op_id for s, op_id in written if s == stream]

@@ -112,7 +112,7 @@ class Service:
     def __init__(self, location: str, directory: Path) -> None:
         self._location = location
         self.provider = provider = Provider(directory)
-        self.app = app = App(location, operation=Queued | Placed | Chained, grace=0, concurrency=1)
+        self.app = app = App(location, events=Queued | Placed | Chained, grace=0, concurrency=1)
         send = declare_effects(app, provider, "send")
         follow = declare_effects(app, provider, "follow")
         ship = declare_effects(app, provider, "ship")
@@ -142,7 +142,7 @@ class Service:
 
         @app.reaction(Chained, name="forward", start="beginning")
         def forward(event: Committed[Chained]) -> None:
-            order = event.operation.order
+            order = event.data.order
             send(order)
             stamp = ""
             if order.route == "chain-time":
@@ -154,7 +154,7 @@ class Service:
 
         @app.reaction(Placed, name="finish", start="beginning")
         def finish(event: Committed[Placed]) -> None:
-            order = event.operation.order
+            order = event.data.order
             deliver = follow if order.action == "follow" else send
             deliver(order)
 
@@ -184,7 +184,7 @@ class Service:
         for event in events:  # A consumer does not return to an effect that was uncertain when it passed.
             record = j.record(event.op_id)
             if record and record.phase in {"failed", "intent"}:
-                self._call(event.operation.order)
+                self._call(event.data.order)
 
     def wait_for_jobs(self, busy: set[str], advance: Callable[[], object]) -> None:
         """Call `advance` until each event has its job, and no job has a `busy` status."""
@@ -238,7 +238,7 @@ class Service:
             resolve()
 
     def _intents(self, event: Committed[Queued]) -> list[Intent]:
-        return [self._intent(event.operation.order)]
+        return [self._intent(event.data.order)]
 
     def _intent(self, order: Order) -> Intent:
         return Intent(

@@ -281,7 +281,7 @@ class Booked:
 @pytest.fixture
 def reacted(tmp_path: Path) -> Path:
     """Return a journal in which the reaction `confirm` is parked, and `notify` waits for a retry."""
-    service = journal.App(tmp_path / "journal", operation=Booked)
+    service = journal.App(tmp_path / "journal", events=Booked)
 
     @service.effect
     def mail(guest: str) -> None:
@@ -293,7 +293,7 @@ def reacted(tmp_path: Path) -> Path:
 
     @service.reaction(Booked)
     def confirm(event: journal.Committed[Booked]) -> None:
-        mail(event.operation.guest)
+        mail(event.data.guest)
 
     @service.reaction(Booked)
     def notify(event: journal.Committed[Booked]) -> None:

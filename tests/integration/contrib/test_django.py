@@ -116,9 +116,9 @@ outages = [lambda db: db.connection.close()]
 
 @app.read_model(lambda: connection, reset=[Order], retry=journal.Retry(initial=0.01))
 def orders(db, event):
-    if event.operation == "bob" and outages:
+    if event.data == "bob" and outages:
         outages.pop()(db)
-    Order.objects.create(name=event.operation)
+    Order.objects.create(name=event.data)
 
 def wait_and_stop():
     try:

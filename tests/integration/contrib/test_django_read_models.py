@@ -92,7 +92,7 @@ def apply(db, event):
     cart, _ = Cart.objects.get_or_create(id=event.stream)
     cart.total += sum(item.cents for item in cart.items.all())
     cart.save()
-    match event.operation:
+    match event.data:
         case "add": cart.items.create(id=event.op_id, cents=5)
         case "empty": cart.items.all().delete()
         case "delete": cart.delete()

@@ -33,7 +33,7 @@ app = journal.App("shop.journal")
 
 @app.read_model(lambda: sqlite3.connect("db"), reset=["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"])
 def sales(db, event):
-    db.execute("INSERT INTO sales VALUES (?)", (event.operation,))
+    db.execute("INSERT INTO sales VALUES (?)", (event.data,))
 """
 
 
@@ -145,9 +145,9 @@ def check_client(app: App, database: Database, client: str) -> None:
     app.on_error(lambda error, job: errors.append(error))
 
     def apply(db: Any, event: Committed) -> Any:
-        if event.operation == 2 and failures:
+        if event.data == 2 and failures:
             raise failures.pop()
-        return add(db, event.operation)
+        return add(db, event.data)
 
     async def apply_async(db: Any, event: Committed) -> None:
         if awaitable := apply(db, event):
@@ -190,7 +190,7 @@ def test_frozen_worker_loses_its_lock(app: App, on_postgres: Database) -> None:
 
     @app.read_model(lambda: psycopg.connect(**on_postgres.options), reset=STATEMENTS)
     def sales(db: Any, event: Committed) -> None:
-        add_with_sql(db, event.operation)
+        add_with_sql(db, event.data)
         if not limits:
             limits.extend(db.execute("SHOW idle_in_transaction_session_timeout").fetchone())
             db.execute("SET LOCAL idle_in_transaction_session_timeout = 50")
@@ -223,7 +223,7 @@ def test_commands_rebuild_and_run_a_read_model(on_sqlite: Database, tmp_path: Pa
 def test_connection_returns_to_its_pool(app: App, on_postgres: Database) -> None:
     with ConnectionPool(kwargs=on_postgres.options, min_size=1, open=True) as pool:
         declare = app.read_model(pool.connection, reset=STATEMENTS, name="sales")
-        declare(lambda db, event: add_with_sql(db, event.operation))
+        declare(lambda db, event: add_with_sql(db, event.data))
         for cents in (1, 2):
             app.journal.append("till", cents, op_id=str(cents))
             app.recover()
@@ -246,7 +246,7 @@ def check_migration(database: Database, client: str, location: Any) -> None:
     table = Table("sales", MetaData(), Column("cents", Integer))
 
     def apply(db: Any, event: Committed) -> Any:
-        return db.execute(table.insert().values(cents=event.operation))
+        return db.execute(table.insert().values(cents=event.data))
 
     async def apply_async(db: Any, event: Committed) -> None:
         await apply(db, event)
@@ -305,7 +305,7 @@ def change_cart_with_orm(db: Any, event: Committed) -> None:
     cart = db.get(Cart, event.stream) or Cart(id=event.stream, total=0)
     db.add(cart)
     cart.total += sum(item.cents for item in cart.items)
-    match event.operation:
+    match event.data:
         case "add":
             cart.items.append(Item(id=event.op_id, cents=5))
         case "empty":
@@ -365,7 +365,7 @@ def test_changes_of_a_flush_listener_are_stored_for_each_event(app: App, on_sqli
 
     @app.read_model(sessions, reset=[Sale])
     def sales(db: Any, event: Committed) -> None:
-        db.add(Sale(cents=event.operation))
+        db.add(Sale(cents=event.data))
         db.info["fee"] = 9
 
     app.journal.append_all("till", [("a", 1), ("b", 2)])
@@ -380,7 +380,7 @@ def test_scoped_session_of_the_caller_is_left_alone(app: App, on_postgres: Datab
 
     @app.read_model(connect, reset=[Sale])
     def sales(db: Any, event: Committed) -> None:
-        session.add(Sale(cents=event.operation))  # Like `Sale.query`, this does not mention `db`.
+        session.add(Sale(cents=event.data))  # Like `Sale.query`, this does not mention `db`.
 
     Model.metadata.create_all(on_postgres.engine)
     app.journal.append("till", 1, op_id="a")
@@ -400,7 +400,7 @@ def test_async_scoped_session_of_the_caller_is_left_alone(app: App, on_sqlite: D
 
     @app.read_model((lambda: session) if is_returned else session, reset=[Sale])
     async def sales(db: Any, event: Committed) -> None:
-        session.add(Sale(cents=event.operation))
+        session.add(Sale(cents=event.data))
 
     async def request() -> None:
         async with session():
@@ -418,7 +418,7 @@ def test_async_scoped_session_of_the_caller_is_left_alone(app: App, on_sqlite: D
 def test_transaction_to_which_a_scoped_session_is_bound_stays_open(app: App, on_postgres: Database) -> None:
     with on_postgres.engine.begin() as connection:
         declare = app.read_model(scoped_session(sessionmaker(connection)), reset=[Sale], name="sales")
-        declare(lambda db, event: add_with_orm(db, event.operation))
+        declare(lambda db, event: add_with_orm(db, event.data))
         app.journal.append("till", 1, op_id="a")
         app.recover()
         app.recover()  # This finds nothing to do, and rolls back its own work.

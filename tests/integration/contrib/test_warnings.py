@@ -35,7 +35,7 @@ class Cancelled(Event): ...
 
 @pytest.fixture
 def app(tmp_path: Path) -> Iterator[App]:
-    with contextlib.closing(App(tmp_path / "journal", operation=Booked | Cancelled)) as app:
+    with contextlib.closing(App(tmp_path / "journal", events=Booked | Cancelled)) as app:
         yield app
 
 
@@ -63,7 +63,7 @@ def test_read_model_warns_once_of_omitted_types_and_still_gets_them(
 
     @app.read_model(lambda: sqlite3.connect(tmp_path / "db"), reset=["SELECT 1"])
     def guests(db: Any, event: annotation) -> None:
-        seen.append(event.operation)
+        seen.append(event.data)
 
     app.journal.append("show", Cancelled("ann"), op_id="1")
     app.limit("declared-later", concurrency=1)
@@ -172,11 +172,11 @@ def test_error_for_a_pydantic_default_names_the_option_that_fixes_it() -> None:
 
     class Validated(Joined, validate_default=True): ...
 
-    with journal.open(":memory:", operation=Joined) as j:
+    with journal.open(":memory:", events=Joined) as j:
         with pytest.raises(InvalidOperationError, match=r"Joined\.plan.*validate_default=True"):
             j.append("ann", Joined(), op_id="1")
         with pytest.raises(InvalidOperationError) as caught:
             j.append("ann", Joined(plan=Plan.FREE, extra=Plan.FREE), op_id="1")
         assert "validate_default" not in str(caught.value)
-    with journal.open(":memory:", operation=Validated) as j:
+    with journal.open(":memory:", events=Validated) as j:
         j.append("ann", Validated(), op_id="1")

@@ -71,7 +71,7 @@ def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
 def test_round_trips_of_a_request(
     postgres_url: str, counts: Counter[str], is_async: bool, operation: Any, stream: str | None
 ) -> None:
-    with opened(postgres_url, is_async, operation=operation) as call:
+    with opened(postgres_url, is_async, events=operation) as call:
         cursor = call("append_all", "account", [(str(number), {"amount": 1}) for number in range(49)])[-1].position
         counts.clear()
 
@@ -100,7 +100,7 @@ def test_round_trips_of_a_request(
 def test_round_trips_to_load_and_append(
     postgres_url: str, counts: Counter[str], is_async: bool, operation: Any
 ) -> None:
-    with opened(postgres_url, is_async, operation=operation, state=COUNTER) as call:
+    with opened(postgres_url, is_async, events=operation, state=COUNTER) as call:
         call("append", "account", {"amount": 1}, op_id="1")
         counts.clear()
 
@@ -278,7 +278,7 @@ def test_round_trips_of_a_backlog(
 
     with opened(postgres_url, is_async) as call:
         if commit_size == 1:  # Each imported event counts as a commit.
-            call("import_events", [{"stream": "s", "op_id": str(n), "at": 10**18, "operation": 1} for n in range(5000)])
+            call("import_events", [{"stream": "s", "op_id": str(n), "at": 10**18, "data": 1} for n in range(5000)])
         else:
             for first in range(0, 5000, commit_size):
                 call("append_all", "s", [(str(first + number), 1) for number in range(commit_size)])
@@ -373,7 +373,7 @@ def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: s
 def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
     new_postgres_url: Callable[[], str], counts: Counter[str]
 ) -> None:
-    with contextlib.closing(journal.App(new_postgres_url(), operation=Deposit)) as app:
+    with contextlib.closing(journal.App(new_postgres_url(), events=Deposit)) as app:
 
         @app.effect
         async def send(op_id: str) -> None: ...
@@ -391,7 +391,7 @@ def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
 
 def test_relay_does_not_keep_reading_the_jobs_of_a_backlog(postgres_url: str, counts: Counter[str]) -> None:
     text = "x" * 5_000
-    with contextlib.closing(journal.App(postgres_url, operation=Note)) as app:
+    with contextlib.closing(journal.App(postgres_url, events=Note)) as app:
         app.reaction(Note, name="mail")(lambda _: None)
         app.journal.append_all("notes", [(str(number), Note(text)) for number in range(100)])
         app.recover()
@@ -406,7 +406,7 @@ def test_reactions_share_a_commit_once_they_have_caught_up(
     new_postgres_url: Callable[[], str], counts: Counter[str]
 ) -> None:
     commits = []
-    with contextlib.closing(journal.App(new_postgres_url(), operation=Deposit)) as app:
+    with contextlib.closing(journal.App(new_postgres_url(), events=Deposit)) as app:
         for name in "abc":
             app.reaction(Deposit, name=name, start="beginning")(lambda _: None)
             Admin(app.journal).pause("handler", name, actor="test", reason="count only the relay")
@@ -435,7 +435,7 @@ def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgre
     asyncio.run(write())
 
     with journal.open(postgres_url) as j:
-        assert results == set(accumulate(event.operation for event in j.read()))
+        assert results == set(accumulate(event.data for event in j.read()))
 
 
 def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url: str, counts: Counter[str]) -> None:
@@ -444,7 +444,7 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
 
     def cost(**options: Any) -> Counter[str]:
         counts.clear()
-        journal.open(postgres_url, operation=events, **options).close()
+        journal.open(postgres_url, events=events, **options).close()
         return counts.copy()
 
     assert cost()["commits"] == 1

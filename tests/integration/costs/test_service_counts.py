@@ -35,7 +35,7 @@ def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url: str, counts: Counter[str]) -> None:
     psycopg = pytest.importorskip("psycopg")
-    app = journal.App(postgres_url, operation=Booked, state=SEATS)
+    app = journal.App(postgres_url, events=Booked, state=SEATS)
     mailed: list[int] = []
     stored: list[int] = []
 
@@ -45,12 +45,12 @@ def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url:
 
     @app.reaction(Booked)
     def confirm(event: journal.Committed[Booked]) -> None:
-        mail(event.operation.number)
+        mail(event.data.number)
 
     @app.read_model(lambda: contextlib.nullcontext(connection), reset=["CREATE TABLE guests (number int)"])
     def guests(db: Any, event: journal.Committed[Booked]) -> None:
-        db.execute("INSERT INTO guests VALUES (%s)", [event.operation.number])
-        stored.append(event.operation.number)
+        db.execute("INSERT INTO guests VALUES (%s)", [event.data.number])
+        stored.append(event.data.number)
 
     def is_idle() -> bool:
         session = app._opener.get()

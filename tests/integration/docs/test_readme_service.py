@@ -24,7 +24,7 @@ from tickets import Waitlisted, app, guests
 app.journal.append("hamlet", Waitlisted("bo", 5), op_id="request-2")
 app.recover()
 guests.rebuild()
-print(*(type(event.operation).__name__ for event in app.journal.read("hamlet")), app.journal.load("hamlet").state)
+print(*(type(event.data).__name__ for event in app.journal.read("hamlet")), app.journal.load("hamlet").state)
 app.close()
 """
 

@@ -83,7 +83,7 @@ def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(
     reasons, positions = [status(j).reason], [0]
 
     def apply(events: list[journal.Committed]) -> None:
-        clock.advance(events[0].operation * MINUTE)
+        clock.advance(events[0].data * MINUTE)
         reasons.append(status(j).reason)
         positions.append(events[-1].position)
 
@@ -94,11 +94,11 @@ def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(
 
 
 def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal, clock: Clock) -> None:
-    j.import_events({"stream": "s", "op_id": f"order-{n}", "operation": n - 7, "at": clock.now} for n in range(10))
+    j.import_events({"stream": "s", "op_id": f"order-{n}", "data": n - 7, "at": clock.now} for n in range(10))
     positions = [0]
 
     def apply(events: list[journal.Committed]) -> None:
-        positions.extend([event.position for event in events if 1 / event.operation])
+        positions.extend([event.position for event in events if 1 / event.data])
 
     retry = Retry(attempts=2, initial=0.001)
     BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: positions[-1], retry=retry))
@@ -113,7 +113,7 @@ def test_stopped_consumer_is_unattended_an_hour_after_an_import(j: Journal, cloc
     clock.advance(WEEK)
     assert not status(j).is_stuck
 
-    j.import_events([{"stream": "s", "op_id": "1", "operation": 1, "at": clock.now - WEEK}])
+    j.import_events([{"stream": "s", "op_id": "1", "data": 1, "at": clock.now - WEEK}])
     assert not status(j).is_stuck
 
     clock.advance(60 * MINUTE)
@@ -138,7 +138,7 @@ def test_consumer_whose_processes_die_five_times_is_crashing(tmp_path: Path, clo
 
 
 def test_standby_takes_over_at_an_event_that_the_owner_cannot_decode(postgres_url: str, log: RecordingLogger) -> None:
-    with journal.open(postgres_url, operation=int, logger=log) as old, journal.open(postgres_url) as new:
+    with journal.open(postgres_url, events=int, logger=log) as old, journal.open(postgres_url) as new:
         event = new.append("s", "closed", op_id="1")
         consume(old, mail(Stub()), retry=ONCE)
         wait_until(lambda: log.named("consumer_stuck"))

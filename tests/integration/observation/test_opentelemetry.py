@@ -238,7 +238,7 @@ class Placed:
 
 def test_reaction_links_to_the_traceparent_of_its_event(tmp_path: Path, telemetry: Telemetry) -> None:
     logger = telemetry.logger()
-    with contextlib.closing(journal.App(tmp_path / "journal", operation=Placed, logger=logger, concurrency=1)) as app:
+    with contextlib.closing(journal.App(tmp_path / "journal", events=Placed, logger=logger, concurrency=1)) as app:
         logger.trace_jobs(app)
         app.reaction(Placed, name="pay")(lambda _: None)
         for number, metadata in enumerate([{"traceparent": f"00-{1:032x}-{7:016x}-01"}, {}, {"traceparent": "bad"}]):

@@ -106,9 +106,9 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
     ] == [0, 0, 0]
 
 
-def test_rebuild_advises_restoring_a_backup(postgres_url: str) -> None:
+def test_reindex_advises_restoring_a_backup(postgres_url: str) -> None:
     with journal.open(postgres_url) as j, pytest.raises(TypeError, match="PostgreSQL, restore a backup"):
-        j.rebuild()
+        j.reindex()
 
 
 def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
@@ -149,7 +149,7 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
 
         with connect(postgres_url) as connection:
             running.submit(7, id="enqueued", delay=60, connection=connection)
-        assert sql(postgres_url, "SELECT op_id, operation, reason FROM outbox") == [("enqueued", 7, None)]
+        assert sql(postgres_url, "SELECT op_id, data, reason FROM outbox") == [("enqueued", 7, None)]
         assert len(sql(postgres_url, "TABLE operations")) == 27
         assert len(sql(postgres_url, "TABLE effects")) == len(list(app.journal.effects())) == 3
 

@@ -117,9 +117,7 @@ def test_django_enqueues_only_inside_atomic(postgres_server: str, postgres_url: 
         [sys.executable, "-c", DJANGO, postgres_server, postgres_url], capture_output=True, text=True, check=False
     )
     assert "outside a transaction; use `with transaction.atomic():`" in done.stderr
-    assert sql(postgres_url, "SELECT stream, op_id, operation, reason FROM outbox") == [
-        ("orders", "committed", 1, None)
-    ]
+    assert sql(postgres_url, "SELECT stream, op_id, data, reason FROM outbox") == [("orders", "committed", 1, None)]
 
 
 def test_job_exists_from_the_commit_on(double: Any, postgres_url: str) -> None:
@@ -161,11 +159,11 @@ def test_typed_handle_drains_jobs_but_enqueues_no_event_among_them(postgres_url:
         return f"Hello, {name}"
 
     journal.open(postgres_url).close()
-    producer = journal.App(postgres_url, operation=Order, readonly=True)
+    producer = journal.App(postgres_url, events=Order, readonly=True)
     with contextlib.closing(producer), connect(postgres_server) as connection:
         producer.handler(welcome).submit("Ann", id="1", connection=connection)  # before any process saves the handler
 
-    app = journal.App(postgres_url, operation=Order, validate=lambda order, _: order.cents > 0)
+    app = journal.App(postgres_url, events=Order, validate=lambda order, _: order.cents > 0)
     handler = app.handler(welcome)
     with contextlib.closing(app), connect(postgres_server) as connection:
         with pytest.raises(ValueError, match="'welcome' is private"):

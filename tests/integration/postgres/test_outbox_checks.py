@@ -109,8 +109,8 @@ def test_reader_leaves_events_to_the_service(
         enqueue(reader, postgres_server, 3)
     with open_service(authorize=no_debt) as service:
         service.recover(intents=lambda _: [])
-        assert [each.operation for each in service.read()] == [0, 1, 2, 3]
-        assert [(each.operation, each.metadata) for each in service.outbox() if each.reason] == [(-9, {"via": "web"})]
+        assert [each.data for each in service.read()] == [0, 1, 2, 3]
+        assert [(each.data, each.metadata) for each in service.outbox() if each.reason] == [(-9, {"via": "web"})]
 
 
 def test_idle_service_takes_held_events_in_order(
@@ -121,7 +121,7 @@ def test_idle_service_takes_held_events_in_order(
         events = reader.follow(after=0)
         for amounts in (range(300), range(300, 310)):
             enqueue(reader, postgres_server, -amounts.stop, *amounts)
-            assert [next(events).operation for _ in amounts] == list(amounts)
+            assert [next(events).data for _ in amounts] == list(amounts)
 
 
 @pytest.mark.parametrize("checks", [{}, {"validate": lambda _event, _state: None}], ids=["none", "another"])

@@ -14,6 +14,22 @@ class Edit(NamedTuple):
     new: str
 
 
+class Rename(NamedTuple):
+    """Replaces every occurrence of `old` in all files of the program. Renames are applied after the edits."""
+
+    old: str
+    new: str
+
+
+RENAMES: dict[str, list[Rename]] = {
+    "v0.7": [
+        Rename(".operation", ".data"),
+        Rename("operation=", "events="),
+        Rename('{"operation": ', '{"events": '),  # the options of `open`
+        Rename(', "operation": ', ', "data": '),  # an import row
+    ],
+}
+
 EDITS: dict[str, list[Edit]] = {
     "v0.7": [
         Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),

@@ -27,7 +27,7 @@ def load(stream: str) -> Committed[int]:
     return next(app.journal.read(stream))
 
 @app.effect
-def mail(event: Committed[int], text: str, fields: dict) -> None:
+def mail(event: Committed[int]) -> None:
     calls.append("mail")
 
 @app.effect(once_per=lambda event: event.op_id)
@@ -37,7 +37,7 @@ def charge(event: Committed) -> None:
 @app.handler
 def fulfil(submitted: Committed[int]) -> str:
     event = load(submitted.stream)
-    mail(event, repr(event), vars(event))
+    mail(event)
     charge(event)
     return app.wait_for("approval")
 

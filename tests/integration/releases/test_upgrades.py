@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.releases.edits import EDITS
+from tests.integration.releases.edits import EDITS, RENAMES
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
@@ -34,6 +34,11 @@ def edited_program(release: str, directory: Path) -> Path:
         source = (directory / edit.file).read_text()
         assert source.count(edit.old) == 1, edit
         (directory / edit.file).write_text(source.replace(edit.old, edit.new))
+    for rename in RENAMES.get(release, []):
+        files = [file for file in directory.glob("*.py") if rename.old in file.read_text()]
+        assert files, rename
+        for file in files:
+            file.write_text(file.read_text().replace(rename.old, rename.new))
     return directory
 
 

@@ -24,7 +24,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     global a, provider
     # The client must outlive the journal, which waits for running effects when it closes.
     async with httpx.AsyncClient(base_url=payments.PROVIDER, timeout=None, verify=False) as provider:
-        async with journal.open_async(payments.JOURNAL, operation=Payment, wait_timeout=payments.WAIT_TIMEOUT) as a:
+        async with journal.open_async(payments.JOURNAL, events=Payment, wait_timeout=payments.WAIT_TIMEOUT) as a:
             payments.record_recovery(await a.recover(intents=intents))
             yield
             record_event("closing")
@@ -38,7 +38,7 @@ app = FastAPI(lifespan=lifespan)
 
 def intents(committed: Committed) -> list[Intent]:
     """Return the charge, with an asynchronous `run` and a synchronous `reconcile`."""
-    payment = committed.operation
+    payment = committed.data
 
     async def run() -> Any:
         record_event("running", name=payment.name)

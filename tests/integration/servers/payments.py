@@ -34,7 +34,7 @@ def key_of(name: str) -> tuple[str, str]:
 
 
 def open_journal() -> journal.Journal:
-    return journal.open(JOURNAL, operation=Payment, wait_timeout=WAIT_TIMEOUT)
+    return journal.open(JOURNAL, events=Payment, wait_timeout=WAIT_TIMEOUT)
 
 
 def call_provider(path: str, body: Any = None) -> Any:
@@ -45,7 +45,7 @@ def call_provider(path: str, body: Any = None) -> Any:
 
 
 def intents(committed: Committed) -> list[Intent]:
-    payment = committed.operation
+    payment = committed.data
 
     def run() -> Any:
         record_event("running", name=payment.name)

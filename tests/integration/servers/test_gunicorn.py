@@ -49,8 +49,8 @@ def test_workers_with_their_own_handles_run_effects_concurrently(
     assert [provider.deliveries(name) for name in names] == [[response["proof"]] for response in paid]
     assert server.stop() == 0
     assert len(server.events("closed")) == 3
-    with journal.open(server.journal, operation=Payment) as j:
-        assert {committed.operation.name for committed in j.read()} == set(names)
+    with journal.open(server.journal, events=Payment) as j:
+        assert {committed.data.name for committed in j.read()} == set(names)
         assert list(j.verify()) == []
 
 
@@ -79,7 +79,7 @@ def test_replacement_worker_reconciles_the_killed_workers_effect(server: Server,
     with ThreadPoolExecutor() as threads, server.client() as client:
         response = threads.submit(client.post, "/payments/interrupted", json={"cents": 100})
         provider.wait_until_delivered("interrupted")
-        with journal.open(server.journal, operation=Payment, readonly=True) as j:
+        with journal.open(server.journal, events=Payment, readonly=True) as j:
             record = j.record(key_of("interrupted"))
         assert record is not None
         assert record.phase == "intent"
@@ -177,6 +177,6 @@ def test_master_handle_remains_usable_after_forks(server: Server, provider: Prov
     appended = server.events("appended")
     assert [event["sequence"] for event in appended] == [1, 2, 3, 4]
     assert {event["pid"] for event in appended} == {server.pid}
-    with journal.open(server.journal, operation=Payment) as j:
-        assert [committed.operation.cents for committed in j.read("master")] == [0, 1, 2, 3]
+    with journal.open(server.journal, events=Payment) as j:
+        assert [committed.data.cents for committed in j.read("master")] == [0, 1, 2, 3]
         assert list(j.verify()) == []

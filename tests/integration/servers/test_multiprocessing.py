@@ -41,7 +41,7 @@ def test_parent_and_children_share_a_journal(tmp_path: Path, provider: Provider,
     assert {results["before"]["pid"], results["after"]["pid"]} == {parent.pid}
     names = ["before", *NAMES, "shared", "after"]
     assert [len(provider.deliveries(name)) for name in names] == [1] * len(names)
-    with journal.open(tmp_path / "journal", operation=Payment) as j:
-        assert sorted(committed.operation.name for committed in j.read()) == sorted(names)
+    with journal.open(tmp_path / "journal", events=Payment) as j:
+        assert sorted(committed.data.name for committed in j.read()) == sorted(names)
         assert {record.phase for record in j.effects()} == {"accepted"}
         assert list(j.verify()) == []

@@ -36,8 +36,8 @@ def test_every_worker_appends_and_runs(server: Server, provider: Provider) -> No
     assert [provider.deliveries("first"), provider.deliveries("second")] == [[first["proof"]], [second["proof"]]]
     assert server.stop() == 0
     assert len(server.events("closed")) == 2
-    with journal.open(server.journal, operation=Payment) as j:
-        assert [committed.operation.name for committed in j.read()] == ["first", "second"]
+    with journal.open(server.journal, events=Payment) as j:
+        assert [committed.data.name for committed in j.read()] == ["first", "second"]
         assert list(j.verify()) == []
 
 

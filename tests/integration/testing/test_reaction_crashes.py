@@ -24,7 +24,7 @@ def test_no_crash_loses_or_repeats_the_job_of_an_event() -> None:
             fast_forward(app, clock)
             assert [job.id for job in app.jobs()] == ["order-1/1/placed"]
 
-    app = App("unused.journal", operation=Placed)
+    app = App("unused.journal", events=Placed)
 
     @app.effect
     def send(event: Committed[Placed]) -> None:

@@ -180,11 +180,11 @@ async def infer_states(j: Journal, a: AsyncJournal, app: App, plain: journal.Red
 
 
 async def infer_events(j: Journal, a: AsyncJournal) -> None:
-    assert_type(next(j.read()).operation, Any)
-    assert_type(next(j.read(types=Receipt)).operation, Receipt)
-    assert_type((await anext(a.read(types=Receipt))).operation, Receipt)
-    assert_type(next(j.read(types=Receipt | Voided)).operation, Any)
-    _ = next(j.read(types=Receipt)).operation.numbers  # type: ignore[attr-defined]  # misspelled field
+    assert_type(next(j.read()).data, Any)
+    assert_type(next(j.read(types=Receipt)).data, Receipt)
+    assert_type((await anext(a.read(types=Receipt))).data, Receipt)
+    assert_type(next(j.read(types=Receipt | Voided)).data, Any)
+    _ = next(j.read(types=Receipt)).data.numbers  # type: ignore[attr-defined]  # misspelled field
 
 
 def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:

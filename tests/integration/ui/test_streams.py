@@ -71,7 +71,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
             raise TimeoutError("no answer")
 
     def intents(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("mail"), run=lambda: mail(event.operation), reconcile=lambda _: None)]
+        return [Intent(event.effect_key("mail"), run=lambda: mail(event.data), reconcile=lambda _: None)]
 
     addresses = ["ann@example.org", "bob@example.org", "eve@example.org"]
     j.append_all("orders", [(f"order-{number}", address) for number, address in enumerate(addresses)])
@@ -282,7 +282,7 @@ class Placed:
 
 
 def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None:
-    with contextlib.closing(App(tmp_path / "journal", operation=Placed)) as app:
+    with contextlib.closing(App(tmp_path / "journal", events=Placed)) as app:
         pay: Any = app.reaction(Placed, name="pay")(lambda _: None)
         event = app.journal.append("order/1", Placed(5), op_id="placing")
         app.recover()

@@ -157,7 +157,7 @@ def test_bad_index_row_is_found_and_rebuilt(golden: Path, open_store: OpenStore,
         with contextlib.closing(open_store()) as store:
             with pytest.raises(CorruptRecordError):
                 store.vacuum()
-            store.rebuild()
+            store.reindex()
         assert read_rows(golden) == original
 
 
@@ -185,7 +185,7 @@ def test_missing_or_altered_record_is_found_and_never_copied(golden: Path, open_
     before = read_rows(golden)
     assert findings(open_store) == [("log", 6)]
     store = open_store()
-    for call in (store.vacuum, store.rebuild, lambda: store.backup(str(golden.parent / "copy"))):
+    for call in (store.vacuum, store.reindex, lambda: store.backup(str(golden.parent / "copy"))):
         with pytest.raises(CorruptRecordError) as caught:
             call()
         assert caught.value.position == 6
@@ -201,12 +201,12 @@ def test_verify_does_not_depend_on_page_size(
     assert findings(open_store) == []
 
 
-def test_corrupt_restore_mark_counts_as_unconfirmed_even_after_rebuild(golden: Path, open_store: OpenStore) -> None:
+def test_corrupt_restore_mark_counts_as_unconfirmed_even_after_reindex(golden: Path, open_store: OpenStore) -> None:
     write_rows(golden, {RESTORED_KEY: b"garbage"})
     for _ in range(2):
         with contextlib.closing(open_store()) as store:
             assert store.is_restored
-            store.rebuild()
+            store.reindex()
 
 
 def test_concurrent_commits_cause_no_findings(store: LmdbStore) -> None:

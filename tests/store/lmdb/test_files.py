@@ -109,7 +109,7 @@ def test_disk_error_during_a_copy_leaves_nothing_behind(
             patch.setattr(files, "flush", raising(OSError(code, "failed")))
         else:
             patch.setattr(files, "free_bytes", lambda _: 0)
-        for call in (store.vacuum, store.rebuild, lambda: store.backup(str(path.parent / "copy"))):
+        for call in (store.vacuum, store.reindex, lambda: store.backup(str(path.parent / "copy"))):
             with pytest.raises(error):
                 call()
     assert (names(path.parent), names(path)) == ({"journal"}, JOURNAL_FILES)

@@ -54,7 +54,7 @@ def test_golden_journal_is_readable(golden: Path) -> None:
         }
         assert j.step("step", unused()) == ["step", 1.5]
         assert j.append("compacted", {"b": 2, "a": 1}, op_id="1").repeated
-        assert [(each.epoch, each.operation) for each in j.read("reset-é")] == [(2, "new")]
+        assert [(each.epoch, each.data) for each in j.read("reset-é")] == [(2, "new")]
         with pytest.raises(journal.errors.EffectPrunedError):
             j.record("pruned")
 

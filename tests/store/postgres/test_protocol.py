@@ -513,7 +513,7 @@ def test_views_match_the_api(open_journal: Open, postgres_url: str) -> None:
     accept(j, ("k", 1), {"id": 7}, request=1)
     leave_open(j, "open")
 
-    operations = sql(postgres_url, "SELECT position, stream, epoch, sequence, op_id, actor, operation FROM operations")
+    operations = sql(postgres_url, "SELECT position, stream, epoch, sequence, op_id, actor, data FROM operations")
     assert operations == [(1, "s\\000", 1, 1, "é" * 200, "ann", payload)]
     for view, count, items in (
         ("effects", "attempts", [j.record(("k", 1)), j.record("open")]),

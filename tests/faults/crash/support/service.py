@@ -68,7 +68,7 @@ class Workspace(msgspec.Struct, frozen=True):
         return [self.provider(kind) for kind in KINDS]
 
     def open(self, **options: Any) -> journal.Journal:
-        return journal.open(self.path, operation=Delivery, **options)
+        return journal.open(self.path, events=Delivery, **options)
 
     def acknowledge(self, call: str, name: str, value: object = None) -> None:
         self._append("acknowledged", Acknowledgement(call, name, value))
@@ -140,7 +140,7 @@ class Service:
     def intent(self, committed: Committed) -> Intent:
         """Return the operation's effect. It has no `reconcile` if the provider deduplicates."""
         key = key_of(committed)
-        provider = self.workspace.provider(committed.operation.provider)
+        provider = self.workspace.provider(committed.data.provider)
         if provider.kind == "deduplicating":
             return Intent(key, run=lambda: self.deliver(provider, key))
         return Intent(key, run=lambda: self.deliver(provider, key), reconcile=lambda signal: self.lookup(provider, key))

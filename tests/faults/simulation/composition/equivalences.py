@@ -202,7 +202,7 @@ class PlainPython:
     def _handler(self, function: Callable[[Any], Any]) -> Any:
         def submit(order: Order, **_: str) -> Any:
             if (self._round, order.id) not in self.results:
-                value = SimpleNamespace(operation=order) if function.__name__ in self._reactions else order
+                value = SimpleNamespace(data=order) if function.__name__ in self._reactions else order
                 self.results[self._round, order.id] = function(value)
             return SimpleNamespace(result=lambda: self.results[self._round, order.id])
 

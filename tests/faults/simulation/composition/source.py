@@ -226,8 +226,8 @@ def _handler(application: Application, handler: Handler) -> str:
         return "\n    ".join(["if release.has_schedule:", *lines, *body])
     parameter, get = "order: Order", "lambda order: order"
     if handler.is_reaction:
-        parameter, get = "event: Committed", "lambda event: event.operation"
-        body.insert(0, "    order = event.operation")
+        parameter, get = "event: Committed", "lambda event: event.data"
+        body.insert(0, "    order = event.data")
     options = _options(
         limit=_uses(handler.limits, application, f"{get}.customer"),
         priority=handler.has_priority and f"{get}.priority",

@@ -87,7 +87,7 @@ class AppProcess(Process):
         if application.retention:
             options = {"retention": application.retention, "forget_after": FORGET_SECONDS}
         if application.has_events:
-            options |= {"state": stock.REDUCER, "operation": Pack | Ship | Fulfil | stock.Moved}
+            options |= {"state": stock.REDUCER, "events": Pack | Ship | Fulfil | stock.Moved}
         self.app = journal.App(
             self.location, concurrency=application.concurrency, clock=world.now, logger=SILENT_LOGGER, **options
         )
