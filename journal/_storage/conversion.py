@@ -2,16 +2,30 @@
 
 Both stores apply the result of `convert` in the transaction that changes the format's number, while no other process can
 write. The records of the log stay as they are, so the current structs must decode them.
+
+An *obstacle* is an item that this version cannot continue safely. An operator has to settle it with version 0.7 first.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
 
 from msgspec.structs import replace
 
-from journal._format.records import CompactionRecord, SnapshotRow
-from journal._format.tables import BY_LAST_DROPPED
+from journal._codec.keys import decode_key
+from journal._codec.text import format_key
+from journal._format.records import (
+    ACCEPTED,
+    CLEARED,
+    FAILED,
+    VIA_RESOLVE,
+    VIA_RUN,
+    CompactionRecord,
+    EffectEntry,
+    SnapshotRow,
+)
+from journal._format.tables import BY_LAST_DROPPED, EFFECTS, OPEN, PASSED, PHASES, shorten
 from journal._store import (
     PAGE_RECORDS,
     SNAPSHOTS,
@@ -24,18 +38,65 @@ from journal._store import (
     prefix_end,
     scan_all,
 )
-from journal.errors import CorruptRecordError
+from journal.errors import CorruptRecordError, MigrationRefusedError
 
 
-def convert(reader: Reader) -> Write:
-    """Return the rows to put or delete.
+def convert(reader: Reader, location: str) -> Write:
+    """Return the rows to put or delete. Raise `MigrationRefusedError`, which names `location`, if there is an obstacle.
 
     Add each step of the migration here. A step does not see the changes of another. It must not read the whole log,
     because the service is stopped meanwhile. The write has no guards.
     """
+    _check_obstacles(reader, location)
     # No worker of version 0.7 can claim a job again.
     workers = [(key, None) for key in _keys(reader, WORKERS)]
     return Write(rows=[*workers, *_correct_snapshots(reader)])
+
+
+def _check_obstacles(reader: Reader, location: str) -> None:
+    """Raise one error for the obstacles of all kinds, so that the operator has to return to version 0.7 only once."""
+    obstacles = {advice: tuple(names) for find, advice in _OBSTACLES if (names := sorted(set(find(reader))))}
+    if obstacles:
+        raise MigrationRefusedError(location, obstacles)
+
+
+def _passed_effects(reader: Reader) -> Iterator[str]:
+    """Yield the key of each effect that `on_unresolved="pass"` has left undone, and that nothing has settled since."""
+    entries = [_last_record(reader, row.value) for row in scan_all(reader, PASSED) if row.problem is None]
+    # Version 0.7 deleted the mark of an effect that `intents` no longer returned, but kept its record.
+    failed = [row.record for row in scan_all(reader, PHASES + bytes([FAILED])) if row.problem is None]
+    entries += [entry for entry in failed if entry.reason == "passed"]
+    for entry in entries:
+        if entry is not None and not _is_settled(entry):
+            yield format_key(decode_key(entry.key))
+
+
+def _last_record(reader: Reader, encoded_key: bytes) -> EffectEntry | None:
+    """Return an effect's last record, or `None` if the effect is new, pruned or corrupt."""
+    try:
+        closed, opened = reader.get([EFFECTS + shorten(encoded_key), OPEN + shorten(encoded_key)])
+    except CorruptRecordError:
+        return None  # It can neither run nor be resolved, and `verify` reports it.
+    row = closed or opened
+    return None if row is None else row.record
+
+
+def _is_settled(entry: EffectEntry) -> bool:
+    """Return whether an operator has resolved or cleared an effect, or a later attempt had a final outcome."""
+    is_permanent = entry.via is VIA_RUN and entry.reason == "permanent"
+    return entry.via is VIA_RESOLVE or entry.phase in (ACCEPTED, CLEARED) or is_permanent
+
+
+_PASSED_ADVICE: Final = (
+    'Effects that on_unresolved="pass" has left undone. Give up each one with '
+    "`journal resolve PATH KEY --uncertain --reason TEXT`. Never call `recover` from a cursor before their events, "
+    "with either version, because that can run them or the later effects of those events"
+)
+
+_OBSTACLES: Final[list[tuple[Callable[[Reader], Iterable[str]], str]]] = [
+    (_passed_effects, _PASSED_ADVICE),
+]
+"""For each kind of obstacle, a function that yields printable names, and a text that says what they are and what to do."""
 
 
 def _correct_snapshots(reader: Reader) -> Iterator[tuple[bytes, bytes]]:

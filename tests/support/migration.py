@@ -130,3 +130,13 @@ def write_old_journal(old_version: OtherVersion, location: str) -> str:
     old_version.run(f"location = {location!r}")
     old_version.run("with journal.open(location) as j: j.append('orders', 'book', op_id='1')")
     return location
+
+
+def run_old_command(old_version: OtherVersion, *arguments: str) -> str:
+    """Run a `journal` command of the other version, check that it succeeds, and return its output."""
+    old_version.run("import subprocess")
+    command = [sys.executable, "-m", "journal", *arguments]
+    old_version.run(f"done = subprocess.run({command!r}, stdin=subprocess.DEVNULL, capture_output=True, text=True)")
+    status, output = old_version.evaluate("done.returncode, done.stdout + done.stderr")
+    assert status == 0, output
+    return str(output)

@@ -18,4 +18,5 @@ ERROR_SUBCLASSES = [
     "JournalClosedError",
     "JournalBusyError",
     "UnsupportedFormatError",
+    "MigrationRefusedError",
 ]

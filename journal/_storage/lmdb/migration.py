@@ -19,5 +19,5 @@ def upgrade(snapshot: Snapshot, location: str) -> None:
     if header.format_version == FORMAT_VERSION:
         return
     head, link = snapshot.tail()
-    Batch([Pending(conversion.convert(snapshot))], head, link).apply(snapshot)
+    Batch([Pending(conversion.convert(snapshot, location))], head, link).apply(snapshot)
     snapshot.put(HEADER_KEY, encode(replace(header, format_version=FORMAT_VERSION)))

@@ -80,7 +80,7 @@ def _upgrade(connection: Connection, location: str, stopped_owners: set[int]) ->
     if {row["owner"] for row in alive} - stopped_owners:
         raise JournalBusyError(location, None, "another process has opened it", "stop that process, then retry")
     connection.execute(schema.upgrade_sql(), None)
-    write = conversion.convert(Snapshot(connection, Witness(header["journal_id"], failover=None)))
+    write = conversion.convert(Snapshot(connection, Witness(header["journal_id"], failover=None)), location)
     # This witness leaves the lineage unchecked, so the first writer still detects a restored database.
     _apply(connection, write, Witness(header["journal_id"], failover=None, restored_at=header["restored_at"]))
     connection.execute("SELECT :schema.barrier(); COMMIT", None)

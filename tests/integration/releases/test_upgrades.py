@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.integration.releases.edits import EDITS, RENAMES
+from tests.integration.releases.settlements import SETTLEMENTS, Expected
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
@@ -16,11 +17,12 @@ CHECKSUMS = {
     "v0.7": "751061e95cc3b29ec60ce8679b7bbae57ea2f346926a7abee8e0d5ae65ba2f5f",
 }
 
+NEEDS_RELEASE = pytest.mark.needs("git history")
 FIXTURES = [
     pytest.param(
         Fixture(release, directory.name, store),
         id=f"{release}-{directory.name}-{store}",
-        marks=getattr(pytest.mark, store),
+        marks=[getattr(pytest.mark, store), *([NEEDS_RELEASE] if (release, directory.name) in SETTLEMENTS else [])],
     )
     for release in CHECKSUMS
     for store in STORES
@@ -57,6 +59,16 @@ def test_migrated_journal_finishes_as_it_does_without_an_upgrade(
 ) -> None:
     location = str(tmp_path / "data") if fixture.store == "lmdb" else request.getfixturevalue("postgres_url")
     fixture.load(location, tmp_path)
+    expected = Expected(requests_in(fixture.read("provider-finished.jsonl")), fixture.report())
+
+    if settlements := SETTLEMENTS.get((fixture.release, fixture.name)):
+        refusal = cli.run("store", "migrate", location)
+        assert refusal.exit_code != 0
+        old_version = request.getfixturevalue("old_version")
+        for settlement in settlements:
+            assert settlement.item in refusal.output
+            settlement.settle(old_version, location, tmp_path)
+            settlement.adjust(expected)
 
     if fixture.name != "backup":  # The restore has migrated it.
         run_command("store", "migrate", location)
@@ -70,13 +82,13 @@ def test_migrated_journal_finishes_as_it_does_without_an_upgrade(
     for each in requests:
         if each["what"] in old_keys:
             assert each.get("idempotency_key") == old_keys[each["what"]], each
-    assert requests == requests_in(fixture.read("provider-finished.jsonl"))
+    assert requests == expected.requests
 
     report = json.loads((tmp_path / "report.json").read_text())
     jobs = report["after"]["jobs"]
     assert {name: job for name, job in jobs.items() if job["status"] not in ("completed", "failed", "cancelled")} == {}
-    for part, expected in fixture.report().items():
-        assert report[part] == expected
+    for part, content in expected.report.items():
+        assert report[part] == content
     run_command("store", "verify", location)
 
 

@@ -1,0 +1,65 @@
+"""What an operator does with version 0.7 to the fixtures that the migration refuses, as its error advises."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.support.migration import OtherVersion, run_old_command
+
+
+@dataclass
+class Expected:
+    """The provider's requests and the program's report, from when the release itself finished the work."""
+
+    requests: list[Any]
+    report: Any
+
+
+class Settlement(NamedTuple):
+    """The way past one refusal.
+
+    Attributes:
+        item: A text that the refusal must contain.
+        settle: Receives a process of the release, the journal's location, and the directory of the provider's record.
+        adjust: Changes the expected results by what the operator has done.
+    """
+
+    item: str
+    settle: Callable[[OtherVersion, str, Path], None]
+    adjust: Callable[[Expected], None]
+
+
+PASSED_LETTER = ("letters", 1, "passed refused", "mail")
+PASSED_TRANSFER = ("bob", 1, "transfer 2", "passing")
+
+
+def give_up(key: tuple[str | int, ...], old_version: OtherVersion, location: str, _work: Path) -> None:
+    run_old_command(old_version, "resolve", location, json.dumps(key), "--uncertain", "--reason", "upgrade")
+
+
+def expect_uncertain(key: tuple[str | int, ...], expected: Expected) -> None:
+    for part in ("before", "after"):
+        expected.report[part]["effects"][str(key)] = "uncertain"
+
+
+def expect_no_letter(expected: Expected) -> None:
+    """Remove the effects of the passed event, which version 0.7 ran by recovering from 0."""
+    expect_uncertain(PASSED_LETTER, expected)
+    undone = [("passed refused", "done"), ("file passed refused.", "done")]
+    expected.requests = [each for each in expected.requests if (each["what"], each["outcome"]) not in undone]
+    del expected.report["after"]["effects"][str(("letters", 1, "passed refused", "file"))]
+    del expected.report["result"]["passed_effects_run"]
+
+
+SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
+    ("v0.7", "consumers"): [
+        Settlement('"transfer 2"', partial(give_up, PASSED_TRANSFER), partial(expect_uncertain, PASSED_TRANSFER)),
+    ],
+    ("v0.7", "events"): [
+        Settlement('"passed refused"', partial(give_up, PASSED_LETTER), expect_no_letter),
+    ],
+}
+"""By the release and name of a fixture."""
