@@ -152,6 +152,8 @@ class Model:
     cursor_streams: dict[str, str | None] = field(default_factory=dict)
     floors: dict[str, int] = field(default_factory=dict)
     epochs: dict[str, int] = field(default_factory=dict)
+    resets: dict[str, int] = field(default_factory=dict)
+    """The position of each stream's last reset."""
     dropped: set[int] = field(default_factory=set)
     """The positions of the compacted operations of all epochs."""
     imported: set[int] = field(default_factory=set)
@@ -256,11 +258,29 @@ class Model:
     def find(self, stream: str, op_id: str) -> Operation | None:
         return next((o for o in self.present(stream) if o.op_id == op_id), None)
 
-    def load(self, stream: str) -> tuple[list[Any], int, int]:
+    def load(self, stream: str, before: int | None = None) -> tuple[list[Any], int, int]:
         """Return the state, cursor and sequence of a stream whose reducer collects its operations."""
-        present = self.present(stream)
+        present = [o for o in self.present(stream) if before is None or o.position < before]
         cursor = present[-1].position if present else 0
         return [o.data for o in present], cursor, len(present)
+
+    def load_before(self, stream: str, before: int) -> tuple[list[Any], int, int]:
+        """Return an earlier state. Raise if it certainly cannot be computed."""
+        if not 0 <= before <= self.head + 1:
+            raise ExpectedError("InvalidCursorError", cursor=before, head=self.head)
+        earlier = [o for o in self.operations if o.stream == stream and o.position < before]
+        is_reset = before <= self.resets.get(stream, 0)
+        is_among_compacted = any(self.is_compacted(o) and o.position >= before for o in self.present(stream))
+        state, cursor, sequence = self.load(stream, before)
+        if (is_reset and earlier) or (is_among_compacted and sequence):
+            raise ExpectedError("CompactedCursorError", cursor=before, stream=stream)
+        return state, cursor, sequence
+
+    def depends_on_snapshot(self, stream: str, before: int) -> bool:
+        """Return whether an earlier state needs the snapshot of a compacted stream, which may be of a later event."""
+        present = self.present(stream)
+        dropped = [o for o in present if self.is_compacted(o)]
+        return bool(dropped) and dropped[-1].position < before <= present[-1].position
 
     def read(self, stream: str | None = None, after: int = 0, limit: int | None = None) -> list[Operation]:
         self.check_cursor(after)
@@ -312,6 +332,7 @@ class Model:
         self.epochs[stream] = self.epochs.get(stream, 1) + 1
         self.floors.pop(stream, None)
         self._add_other_record()
+        self.resets[stream] = self.head
         return self.epochs[stream]
 
     def _add_other_record(self) -> None:

@@ -348,6 +348,21 @@ class JournalMachine(RuleBasedStateMachine):
             lambda: [plain_operation(c) for c in self.j.read(stream, after=after, limit=limit)],
         )
 
+    @rule()
+    def load_at_every_position(self) -> None:
+        for stream in self.reducers:
+            for before in range(-1, self.model.head + 3):
+                self.compare_earlier_state(stream, before)
+
+    def compare_earlier_state(self, stream: str, before: int) -> None:
+        def load() -> tuple[Any, int, int]:
+            loaded = self.j.load(stream, before=before)
+            return loaded.state, loaded.cursor, loaded.sequence
+
+        if self.model.depends_on_snapshot(stream, before) and capture(load)[:2] == ("raised", "CompactedCursorError"):
+            return
+        compare(lambda: self.model.load_before(stream, before), load)
+
     @rule(
         stream=st.sampled_from([*STREAMS, *STREAMS, "unknown"]),
         number=positions,
@@ -558,6 +573,7 @@ class JournalMachine(RuleBasedStateMachine):
     def restart_as_a_reader(self) -> None:
         self.reopen(readonly=True)
         self.log_matches()
+        self.load_at_every_position()
         self.compare_states()
         self.effects_match()
         self.filters_match()

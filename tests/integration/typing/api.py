@@ -171,6 +171,7 @@ async def infer_states(j: Journal, a: AsyncJournal, app: App, plain: journal.Red
     await infer_states(j, a, app, tills)
 
     assert_type(j.load(tills.stream("7")).state, Till)
+    assert_type(j.load(tills.stream("7"), before=3).state, Till)
     assert_type((await a.load(tills.stream("7"))).state, Till)
     assert_type(app.journal.load(counts.stream("7")).state, int)
     assert_type(j.load(latest.stream("7")).state, Till | None)
