@@ -189,9 +189,9 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
 
 
 def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
-    @app.reaction(Receipt, ordered_by=lambda event: assert_type(event.operation, Receipt).number)
+    @app.reaction(Receipt, ordered_by=lambda event: assert_type(event.data, Receipt).number)
     def mail(event: journal.Committed[Receipt]) -> str:
-        return event.operation.number
+        return event.data.number
 
     @app.reaction(Receipt | Voided)
     async def count(event: journal.Committed[Receipt | Voided]) -> int:
