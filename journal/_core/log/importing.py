@@ -15,8 +15,9 @@ from journal._core.log.metadata import encode_imported
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_iterable, check_stream
 from journal._store import PAGE_BYTES_MAX, PAGE_RECORDS
+from journal._support.marks import REFUSED_EVENT
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
-from journal.errors import IdentityConflictError, InvalidOperationError, OperationRefusedError
+from journal.errors import IdentityConflictError, InvalidOperationError, OperationRefusedError, Refused
 
 _TIMES: Final = range(365 * 86_400 * 10**9, 2**63)
 """Nanoseconds from 1971 on. A smaller number is probably in seconds, milliseconds or microseconds."""
@@ -77,12 +78,14 @@ def _commit(ctx: Context, hooks: Hooks, batch: dict[tuple[str, str], NewOperatio
     """Commit the consecutive rows from `first_number` on, and return how many were new."""
     try:
         results = yield from commit_operations(ctx, hooks, list(batch.values()), {})
-    except (IdentityConflictError, InvalidOperationError, OperationRefusedError) as error:
-        if (error.stream, error.op_id) in batch:  # The reducer can also fail on an event that was stored earlier.
-            _note_row(error, first_number + list(batch).index((error.stream, error.op_id)))
+    except (IdentityConflictError, InvalidOperationError, OperationRefusedError, Refused) as error:
+        event = vars(error).get(REFUSED_EVENT) if isinstance(error, Refused) else (error.stream, error.op_id)
+        if event in batch:  # The reducer can also fail on an event that was stored earlier.
+            _note_row(error, first_number + list(batch).index(event))
         raise
     return sum(not each.repeated for each in results)
 
 
 def _note_row(error: Exception, number: int) -> None:
-    error.add_note(f"This is row {number} of the import. Earlier rows may be stored, and a repeated import skips them.")
+    note = f"This is row {number} of the import. Earlier rows may be stored, and a repeated import skips them."
+    vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if a subclass of `Refused` is frozen.

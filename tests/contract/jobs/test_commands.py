@@ -51,6 +51,10 @@ def change(tx: Transaction, amount: int) -> None:
         tx.append("stock", amount)
 
 
+def take(tx: Transaction, amount: int) -> None:
+    tx.append("stock", -amount)
+
+
 def undo(tx: Transaction) -> None:
     change(tx, -1)
 
@@ -136,6 +140,27 @@ def test_rejection_by_a_hook_is_replayed(site: Site, hook: str, error: type[Exce
 
     assert [(type(each), each.stream) for each in seen] == [(error, "stock")] * 2
     assert (status(job), stock(app)) == (COMPLETED, [])
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("hook", ["apply", "validate"])
+def test_refusal_by_a_reducer_or_validate_is_replayed(site: Site, hook: str, is_async: bool) -> None:
+    def apply(total: int, amount: int) -> int:
+        if total + amount < 0:
+            raise SoldOut(Decimal(-total - amount))
+        return total + amount
+
+    def validate(amount: int, total: int) -> None:
+        apply(total, amount)
+
+    options = {"apply": {"state": Reducer(int, apply, int)}, "validate": {"state": STOCK, "validate": validate}}
+    app = site.deploy(**options[hook])
+    job, seen = start(app, [(take, 2)], is_async=is_async)
+    app.journal.append("stock", 10, op_id="delivery")
+    site.run()
+
+    assert seen == [SoldOut(Decimal(2))] * 2
+    assert (status(job), stock(app)) == (COMPLETED, [10])
 
 
 def test_uncaught_refusal_is_decided_again_but_not_by_check(site: Site, app: App) -> None:

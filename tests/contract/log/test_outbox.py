@@ -48,6 +48,17 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
         assert j.load("s").state == 5
 
 
+def test_entry_that_a_reducer_refuses_does_not_hold_up_the_others(tmp_path: Path) -> None:
+    def apply(total: int, number: int) -> int:
+        if total + number < 0:
+            raise journal.Refused("no funds")
+        return total + number
+
+    with open_with_entries(tmp_path, ("a", 1), ("b", -5), ("c", 2), state=journal.Reducer(int, apply, int)) as j:
+        assert j.drain() == 2
+        assert [(entry.op_id, entry.reason) for entry in j.outbox()] == [("b", "Refused: no funds")]
+
+
 def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, ("waiting", "secret")) as j:
         j.append_across([("s", "stored", "secret"), ("other", "stored", "secret")])

@@ -33,7 +33,7 @@ class _Refusal(msgspec.Struct, frozen=True):
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Return whether an exception is a decision of the command, of `validate` or of `authorize`."""
+    """Return whether an exception is a decision of the command, of a reducer, of `validate` or of `authorize`."""
     if type(error) is InvalidOperationError:
         return has_mark(error, FROM_VALIDATE)
     return isinstance(error, Refused) or type(error) is OperationRefusedError
