@@ -1,5 +1,6 @@
 """A reducer for each kind of stream."""
 
+import contextlib
 from collections.abc import Callable
 from typing import Any
 from uuid import UUID
@@ -8,8 +9,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from journal import App, Journal, Reducer
+from journal import App, Committed, Journal, Reducer, Transaction
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError
+from journal.testing import ManualClock
 
 Open = Callable[..., Journal]
 
@@ -42,7 +44,7 @@ def test_stream_name_is_a_plain_string() -> None:
 
 
 def test_stream_without_a_reducer_has_events_but_no_state(open_journal: Open) -> None:
-    j = open_journal(state=[TOTALS, NAMES])
+    j = open_journal(state=[TOTALS, NAMES], events=Paid | Named)
     j.append("other", Paid(5), op_id="1")
 
     with pytest.raises(ValueError, match="'other' has no reducer"):
@@ -51,9 +53,65 @@ def test_stream_without_a_reducer_has_events_but_no_state(open_journal: Open) ->
     assert j.compact("other", 1) == 1
 
 
+def pay(tx: Transaction, stream: str) -> None:
+    tx.append(stream, Paid(5))
+
+
+MISTYPED: dict[str, Callable[[Journal], object]] = {
+    "append": lambda j: j.append("totl:1", Paid(5), op_id="1"),
+    "append_across": lambda j: j.append_across([("total:1", "1", Paid(5)), ("totl:1", "1", Paid(5))]),
+    "execute": lambda j: j.execute(pay, "totl:1", key="1"),
+    "import_events": lambda j: j.import_events([{"stream": "totl:1", "op_id": "1", "at": 10**18, "data": Paid(5)}]),
+}
+
+
+@pytest.mark.parametrize("call", MISTYPED)
+def test_stream_without_a_reducer_accepts_only_repeats_if_reducers_supply_the_types(
+    open_journal: Open, call: str
+) -> None:
+    j = open_journal(state=TOTALS)
+    with pytest.raises(InvalidOperationError, match=r"'totl:1': the stream has no reducer.*\['total:'\].*events="):
+        MISTYPED[call](j)
+    assert j.head() == 0
+    j.close()
+
+    j = open_journal(state=TOTALS, events=Paid)
+    MISTYPED[call](j)
+    j.close()
+
+    j = open_journal(state=TOTALS)
+    MISTYPED[call](j)
+    assert j.sequence("totl:1") == 1
+
+
+def test_jobs_need_no_reducer(path: Any) -> None:
+    clock = ManualClock()
+    done: list[str] = []
+    with contextlib.closing(App(path, state=TOTALS, clock=clock)) as app:
+
+        @app.handler
+        def note(text: str) -> None:
+            done.append(text)
+
+        @app.reaction(Paid)
+        def thank(event: Committed[Paid]) -> None:
+            note.submit("child", id="child")
+
+        @app.schedule("* * * * *")
+        def tidy() -> None:
+            done.append("tick")
+
+        app.journal.append_across([("total:1", "1", Paid(5)), (note, "1", "submitted")])
+        app.recover()
+        clock.advance(60)
+        app.recover()
+
+    assert set(done) == {"submitted", "child", "tick"}
+
+
 def test_hooks_receive_the_state_of_the_stream(open_journal: Open) -> None:
     states: set[object] = set()
-    j = open_journal(state=[TOTALS, NAMES], validate=lambda _, state: states.add(state))
+    j = open_journal(state=[TOTALS, NAMES], events=Paid | Named, validate=lambda _, state: states.add(state))
 
     j.append_across([("total:1", "1", Paid(5)), ("name:1", "1", Named("Ann")), ("other", "1", Paid(7))])
 

@@ -172,6 +172,26 @@ def test_typed_handle_drains_jobs_but_enqueues_no_event_among_them(postgres_url:
         assert handler.job("1").result() == "Hello, Ann"
 
 
+def test_new_event_for_a_stream_without_a_reducer_is_refused(postgres_server: str, postgres_url: str) -> None:
+    orders = journal.Reducer(int, lambda count, _: count + 1, int, prefix="order-", events=Order)
+    with (
+        journal.open(postgres_url, state=orders) as j,
+        journal.open(postgres_url, state=orders, events=Order) as lenient,
+    ):
+        lenient.append("other", Order(1), op_id="stored")
+        with connect(postgres_server) as connection:
+            with pytest.raises(journal.errors.InvalidOperationError, match="has no reducer"):
+                j.enqueue(connection, "other", Order(2), op_id="new")
+            j.enqueue(connection, "other", Order(1), op_id="stored")
+            lenient.enqueue(connection, "other", Order(2), op_id="new")
+            j.enqueue(connection, "order-1", Order(3), op_id="next")
+
+        assert j.drain() == 1
+        (refused,) = j.outbox()
+        assert refused.op_id == "new"
+        assert "has no reducer" in str(refused.reason)
+
+
 def test_enqueued_events_keep_their_metadata(postgres_server: str, postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
         with connect(postgres_server) as connection:
