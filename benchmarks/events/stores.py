@@ -163,7 +163,7 @@ class JournalStore(Store):
     def recover(self, cursor: int, send: Callable[[Any], str]) -> int:
         settled = self._journal.recover(cursor, intents=partial(intents, send))
         if settled.stopped:
-            raise RuntimeError(f"recovery stopped: {settled.stopped}")
+            raise RuntimeError(f"recovery {settled.stopped}")
         return settled
 
     def append_across(self, streams: Sequence[str], event: Any, expected: int) -> None:

@@ -168,12 +168,15 @@ def path(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 @pytest.fixture
 def open_journal(facade: Facade, path: Path, clock: Clock) -> Iterator[Callable[..., Journal]]:
-    """Return a function that opens a journal, at `path` by default. All handles are closed after the test."""
+    """Return a function that opens a journal, at `path` and without a grace period by default.
+
+    All handles are closed after the test.
+    """
     opened: list[Journal] = []
 
     def open_one(directory: Path | str | None = None, **options: Any) -> Journal:
         handle = facade.open(
-            path if directory in (None, path) else Path(directory or ""), **{"clock": clock, **options}
+            path if directory in (None, path) else Path(directory or ""), **{"clock": clock, "grace": 0, **options}
         )
         opened.append(handle)
         return handle

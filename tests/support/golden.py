@@ -28,7 +28,9 @@ REDUCER = journal.Reducer(int, lambda count, _: count + 1, int)
 def build(directory: Path) -> None:
     """Create a journal whose rows are the same on every run."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        j = journal.open(directory, state=REDUCER, clock=lambda: START, map_size=2**20, logger=RecordingLogger())
+        j = journal.open(
+            directory, state=REDUCER, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0
+        )
     with j:
         j.append_all("compacted", [("1", {"a": 1, "b": 2}), ("2", None)])
         j.compact("compacted", 1)
@@ -89,7 +91,7 @@ def build_app(directory: Path) -> None:
 def replica_rows(directory: Path) -> dict[str, str]:
     """Bind a replica in a new journal, and return the rows of its streams and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))):
-        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger())
+        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0)
     with j:
         j.append("orders", 1, op_id="1", actor="ann", replica="phone")
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
@@ -133,7 +135,7 @@ def _open_fixed(app: journal.App) -> None:
 
 def gap_rows(directory: Path) -> dict[str, str]:
     """Open the backup of a new journal, and return its indexes and its log."""
-    with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original") as j:
+    with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original", grace=0) as j:
         j.backup(directory / "copy")
     with patch("time.time_ns", lambda: START):
         journal.open(directory / "copy", clock=lambda: START, logger=RecordingLogger()).close()

@@ -116,7 +116,7 @@ def call(
             raise NotPerformed("no record")
         return found
 
-    with journal.open(path, **settings) as j:
+    with journal.open(path, grace=0, **settings) as j:
         report("opened")
         if wait:
             read_command()

@@ -68,7 +68,7 @@ def test_reconcile_result_is_recorded(path: Path, style: str, answer: Any) -> No
         return answer
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, grace=0) as a:
             await leave_open(a)
             outcome = await a.effect("k", run=styled(style, lambda: "retried"), reconcile=styled(style, reconcile))
             phases = [event.phase for event in await a.history("k")][2:]

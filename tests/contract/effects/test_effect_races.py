@@ -22,7 +22,7 @@ FULL = JournalFullError("journal", "no space")
 
 @pytest.fixture
 def j(clock: Clock) -> Iterator[Journal]:
-    with journal.open(":memory:", clock=clock) as j:
+    with journal.open(":memory:", clock=clock, grace=0) as j:
         yield j
 
 

@@ -160,15 +160,19 @@ def test_invalid_option_raises_before_the_effect_starts(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"idempotent": True}, {"reconcile": str}, {"idempotency_window": 60}])
-def test_only_a_consumer_logs_an_undeclared_intent_once(open_journal: Open, options: dict[str, Any]) -> None:
+def test_undeclared_intent_is_logged_once_by_recover_and_by_a_consumer(
+    open_journal: Open, options: dict[str, Any]
+) -> None:
     j = open_journal(logger=(log := RecordingLogger()))
-    order(j, "1")
-    j.recover(intents=mail(**options))
+    for op_id in ("1", "2"):
+        order(j, op_id)
+        j.recover(intents=mail(**options))
 
-    consume(j, "mail", mail(**options), order(j, "2"))
-    j.wait_for_cursor("mail", order(j, "3"))
+    consume(j, "mail", mail(**options), order(j, "3"))
+    j.wait_for_cursor("mail", order(j, "4"))
 
-    assert [line.values["consumer"] for line in log.named("intent_undeclared")] == ([] if options else ["mail"])
+    consumers = [line.values.get("consumer") for line in log.named("intent_undeclared")]
+    assert consumers == ([] if options else [None, "mail"])
 
 
 @pytest.mark.parametrize("is_lazy", [False, True])

@@ -126,7 +126,7 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
         return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda _: self.find(key))]
 
     def open(self) -> Journal:
-        return journal.open(self.path, events=Work, wait_timeout=WAIT_SECONDS)
+        return journal.open(self.path, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
 
 
 def random_delay() -> None:
@@ -215,7 +215,7 @@ def work_in_tasks(workspace: SoakWorkspace, name: str, rng: random.Random) -> No
     """Append operations and run effects in asyncio tasks, cancelling some of the calls."""
 
     async def main() -> None:
-        opening = journal.open_async(workspace.path, events=Work, wait_timeout=WAIT_SECONDS)
+        opening = journal.open_async(workspace.path, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
         async with opening as a, asyncio.TaskGroup() as group:
             for number in range(TASKS):
                 group.create_task(run_task(Worker(workspace, f"{name}.{number}", rng), a))

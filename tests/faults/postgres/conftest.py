@@ -35,7 +35,7 @@ def open_journal(cluster: Cluster) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
 
         def open_(url: str = cluster.url, wait_timeout: float = TIMEOUT_SECONDS, **options: Any) -> journal.Journal:
-            return stack.enter_context(journal.open(url, wait_timeout=wait_timeout, **options))
+            return stack.enter_context(journal.open(url, wait_timeout=wait_timeout, grace=0, **options))
 
         yield open_
 

@@ -31,7 +31,7 @@ CLONE_NEWNET = 0x4000_0000
 def race(url: str, provider: FileProvider) -> list[tuple[int, int]]:
     """Append and deliver "0", "1", ... until a message arrives. Return the acknowledged positions and proofs."""
     results: list[tuple[int, int]] = []
-    with journal.open(url, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n")) as j:
+    with journal.open(url, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n"), grace=0) as j:
         send_to_parent("opened")
         while not Child.channel.poll():
             key = str(len(results))

@@ -303,7 +303,7 @@ def test_owner_that_died_before_the_move_counts_as_ended(new_pair: Any) -> None:
     with in_use(source):
         pass
     move(source, target)
-    with journal.open(target) as j:
+    with journal.open(target, grace=0) as j:
         assert isinstance(j.effect("in-flight", run=lambda: "sent", reconcile=not_performed), journal.Accepted)
 
 

@@ -95,7 +95,7 @@ class Service:
 
 def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs_first: bool) -> None:
     providers = Providers(lambda key: emit("called", key))
-    with journal.open(directory) as j:
+    with journal.open(directory, grace=0) as j:
         emit("opened")
         service = Service(j, providers, emit, runs_first=runs_first)
         for number in range(ROUND_COUNT):
@@ -125,7 +125,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         for thread in threads:
             thread.join()
         service.append("left", kind="authoritative")
-    with journal.open(directory) as j:
+    with journal.open(directory, grace=0) as j:
         service = Service(j, providers, emit, runs_first=runs_first)
         service.recover()
         j.vacuum()

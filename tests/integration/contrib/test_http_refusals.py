@@ -65,7 +65,7 @@ def service(
 def j(request: pytest.FixtureRequest, new_journal_location: Callable[[], Any], clock: ManualClock) -> Iterator[Journal]:
     with closing(AsyncFacade()) as facade:
         open_journal: Any = facade.open if request.param == "async" else journal.open
-        with closing(open_journal(new_journal_location(), clock=clock)) as j:
+        with closing(open_journal(new_journal_location(), clock=clock, grace=0)) as j:
             yield j
 
 

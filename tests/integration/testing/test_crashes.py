@@ -39,7 +39,7 @@ def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[Any],
     def intents(_committed: journal.Committed) -> list[Intent]:
         return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile)]
 
-    with journal.open(path) as j:
+    with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
         j.recover(intents=intents, on_uncertain="accept")
 
@@ -154,7 +154,7 @@ def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int]
 
     def scenario(path: str) -> None:
         bank.fail_next(NotPerformed)
-        with journal.open(path) as j:
+        with journal.open(path, grace=0) as j:
             if j.record(KEY) is None:
                 with contextlib.suppress(journal.EffectFailedError):
                     j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
@@ -179,7 +179,7 @@ def test_swallowed_error_is_lost_without_a_crash(provider: FakeProvider) -> None
 
     def scenario(path: str) -> None:
         provider.fail_next(is_done=False)
-        with journal.open(path) as j:
+        with journal.open(path, grace=0) as j:
             j.effect(KEY, run=send, reconcile=lambda _: provider.find(KEY))
 
     report = crash_points(scenario, provider, points_max=5)
@@ -233,7 +233,7 @@ def test_duplicate_with_a_random_key_is_detected() -> None:
     provider = FakeProvider()
 
     def scenario(path: str) -> None:
-        with journal.open(path) as j:
+        with journal.open(path, grace=0) as j:
             key = j.step("key", lambda: uuid.uuid4().hex)
             j.effect(KEY, run=lambda: provider.deliver(key), reconcile=unsafe_reconcile(lambda _: provider.find(key)))
 
@@ -599,7 +599,7 @@ def test_wrong_reconcile_is_caught() -> None:
     def scenario(path: str) -> None:
         for _ in range(1_000):
             pass
-        with journal.open(path) as j:
+        with journal.open(path, grace=0) as j:
             j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=assume_not_performed)
 
     report = crash_points(scenario, provider, points_max=6)
@@ -709,7 +709,7 @@ def test_empty_lookup_is_not_attributed_to_another_effect() -> None:
     provider = FakeProvider(proves_absence=True)
 
     def scenario(path: str) -> None:
-        with journal.open(path) as j:
+        with journal.open(path, grace=0) as j:
             mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda _: None)
             j.effect(KEY, run=lambda: (mail(), provider.deliver(KEY))[1], reconcile=lambda _: provider.find(KEY))
             mail()
@@ -822,7 +822,7 @@ def test_scenario_may_be_a_coroutine_function() -> None:
     provider = FakeProvider()
 
     async def scenario(path: str) -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, grace=0) as a:
 
             async def run() -> str:
                 return provider.deliver(KEY)

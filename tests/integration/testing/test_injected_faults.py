@@ -94,7 +94,7 @@ def reject() -> None:
 def serve(path: str, provider: FakeProvider, run: Action, reconcile: Action | None, *, is_done: bool) -> None:
     """Run one permanently failing effect, then try two others twice each. The first request times out."""
     provider.fail_next(TimeoutError, is_done=is_done)
-    with journal.open(path) as j:
+    with journal.open(path, grace=0) as j:
         if j.record("closed") is None:
             with contextlib.suppress(journal.EffectFailedError):
                 j.effect("closed", run=reject, reconcile=lambda _: None)
@@ -182,7 +182,7 @@ def forget_receipt(path: str, bank: FakeProvider, mailer: FakeProvider) -> None:
     def settle(provider: FakeProvider, key: str) -> None:
         j.effect(key, run=partial(send, provider, key), reconcile=partial(call_reconcile, provider, find))
 
-    with journal.open(path) as j:
+    with journal.open(path, grace=0) as j:
         if "closed" in j.streams():
             return
         settle(mailer, "order")

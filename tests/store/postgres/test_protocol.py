@@ -78,7 +78,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
 @pytest.fixture
 def open_journal(postgres_url: str) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
-        yield lambda **options: stack.enter_context(journal.open(postgres_url, **options))
+        yield lambda **options: stack.enter_context(journal.open(postgres_url, grace=0, **options))
 
 
 def test_round_trips(open_journal: Open, network: Network) -> None:

@@ -68,7 +68,7 @@ class Workspace(msgspec.Struct, frozen=True):
         return [self.provider(kind) for kind in KINDS]
 
     def open(self, **options: Any) -> journal.Journal:
-        return journal.open(self.path, events=Delivery, **options)
+        return journal.open(self.path, events=Delivery, grace=0, **options)
 
     def acknowledge(self, call: str, name: str, value: object = None) -> None:
         self._append("acknowledged", Acknowledgement(call, name, value))
