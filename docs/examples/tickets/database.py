@@ -7,12 +7,9 @@ from sqlalchemy import DateTime, make_url
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
-if url := os.environ.get("DATABASE_URL"):
-    JOURNAL_LOCATION = url
-    TABLES_URL = make_url(url).set(drivername="postgresql+asyncpg")
-else:
-    JOURNAL_LOCATION = "tickets.journal"
-    TABLES_URL = make_url("sqlite+aiosqlite:///tickets.sqlite")
+url = os.environ.get("DATABASE_URL")
+JOURNAL_LOCATION = url or "tickets.journal"
+TABLES_URL = make_url(url).set(drivername="postgresql+asyncpg") if url else "sqlite+aiosqlite:///tickets.sqlite"
 
 # With one pool, requests that wait for the read model could hold all the connections that it needs.
 request_engine = create_async_engine(TABLES_URL, pool_pre_ping=True)

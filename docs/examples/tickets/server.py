@@ -1,6 +1,6 @@
 """The HTTP API. Each process also runs a worker."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Annotated
@@ -32,7 +32,7 @@ class BookingResponse(BaseModel, from_attributes=True):
 
 
 @asynccontextmanager
-async def lifespan(api: FastAPI) -> AsyncIterator[None]:
+async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     try:
         await app.journal_async.head()  # Open the journal before the server reports that it is ready.
         async with app.lifespan(api):  # The worker also continues the jobs that a crash has interrupted.

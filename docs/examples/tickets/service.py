@@ -13,7 +13,11 @@ from journal import App, Committed, EffectFailedError, NotPerformed, current_att
 app = App(JOURNAL_LOCATION, state=bookings)
 
 
-@app.effect(once_per=lambda booking: booking, permanent=payments.CardDeclinedError, run_timeout=30)
+def same_booking(booking: str) -> str:
+    return booking
+
+
+@app.effect(once_per=same_booking, permanent=payments.CardDeclinedError, run_timeout=30)
 async def charge(booking: str, card: str, cents: int) -> str:
     attempt = current_attempt()
     seconds = attempt.remaining

@@ -3,6 +3,7 @@
 `assert_type` checks inference. Invalid calls have a `type: ignore` comment, which is an error if it is unnecessary.
 """
 
+import sqlite3
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, assert_never, assert_type
@@ -191,7 +192,7 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
 def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
     @app.reaction(Receipt, ordered_by=lambda event: assert_type(event.data, Receipt).number)
     def mail(event: journal.Committed[Receipt]) -> str:
-        return event.data.number
+        return assert_type(event.data, Receipt).number
 
     @app.reaction(Receipt | Voided)
     async def count(event: journal.Committed[Receipt | Voided]) -> int:
@@ -203,6 +204,22 @@ def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
     assert_type(count.job(event).result(), int)
     app.reaction(Receipt, name="either")(count_either)
     app.reaction(Receipt)(void)  # type: ignore[arg-type]  # the function takes another class
+
+
+def infer_read_models(app: App) -> None:
+    @app.read_model(lambda: sqlite3.connect("receipts.db"), reset=["DELETE FROM receipts"])
+    def receipts(db: sqlite3.Connection, event: journal.Committed[Receipt | Voided]) -> None:
+        assert_type(event.data, Receipt | Voided)
+        _ = event.operation  # type: ignore[attr-defined]  # only the stored name of the field
+        if isinstance(event.data, Receipt):
+            db.execute("INSERT INTO receipts VALUES (?)", [assert_type(event.data.number, str)])
+
+    receipts.rebuild()
+
+
+def infer_envelopes() -> None:
+    envelope = journal.Envelope(data=Receipt("7"), sequence=1, op_id="1", actor="", at=0)
+    assert_type(envelope.data, Receipt)
 
 
 def count_either(event: journal.Committed[Receipt | Voided]) -> int:
