@@ -1,4 +1,4 @@
-"""A request's time in a journal that has compacted streams or passed effects."""
+"""A request's time in a journal that has compacted streams."""
 
 import time
 from functools import partial
@@ -11,21 +11,13 @@ REQUESTS = 30
 CURSOR = "mail"
 
 
-def _compact_streams(journal: Journal, count: int) -> None:
+def compact_streams(journal: Journal, count: int) -> None:
+    """Add compacted streams, and save the cursor after them."""
     streams = [f"old-{number}" for number in range(count)]
     journal.append_across((stream, "1", "event") for stream in streams)
     for committed in list(journal.read()):
         journal.compact(committed.stream, committed.position)
     journal.save_cursor(CURSOR, journal.head())
-
-
-def _pass_effects(journal: Journal, count: int) -> None:
-    journal.append_all("old", [(str(number), "event") for number in range(count)])
-    cursor = journal.recover(intents=partial(intents, str), on_unresolved="pass")
-    journal.save_cursor(CURSOR, cursor)
-
-
-HISTORIES = {"Compacted streams": _compact_streams, "Passed effects": _pass_effects}
 
 
 def request_ms(journal: Journal) -> float:

@@ -1,6 +1,5 @@
 """The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
 
-import logging
 import secrets
 import tempfile
 import time
@@ -162,19 +161,15 @@ class Comparison:
 
     def _history(self) -> None:
         self._progress("History")
-        quiet = logging.getLogger(__name__)
-        quiet.setLevel(logging.ERROR)  # Each passed effect logs a warning.
         few, many = (2, 20) if self.options.quick else (20, 200)
-        rows = []
-        for label, prepare in history.HISTORIES.items():
-            with ExitStack() as stack:
-                cases = {}
-                for count in (few, many):
-                    opened = stack.enter_context(journal.open(self._new_location(stack), logger=quiet))
-                    prepare(opened, count)
-                    cases[count] = partial(history.request_ms, opened)
-                times = measure.in_rounds(cases, self.options.rounds)
-            rows.append([label, *measure.growth(times[few], times[many], 1.4)])
+        with ExitStack() as stack:
+            cases = {}
+            for count in (few, many):
+                opened = stack.enter_context(journal.open(self._new_location(stack)))
+                history.compact_streams(opened, count)
+                cases[count] = partial(history.request_ms, opened)
+            times = measure.in_rounds(cases, self.options.rounds)
+        rows = [["Compacted streams", *measure.growth(times[few], times[many], 1.4)]]
         measure.print_table(
             "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
             ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],

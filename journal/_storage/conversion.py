@@ -25,7 +25,7 @@ from journal._format.records import (
     EffectEntry,
     SnapshotRow,
 )
-from journal._format.tables import BY_LAST_DROPPED, EFFECTS, OPEN, PASSED, PHASES, shorten
+from journal._format.tables import BY_LAST_DROPPED, EFFECTS, OPEN, PHASES, shorten
 from journal._store import (
     PAGE_RECORDS,
     SNAPSHOTS,
@@ -40,6 +40,9 @@ from journal._store import (
 )
 from journal.errors import CorruptRecordError, MigrationRefusedError
 
+_PASSED: Final = b"\x05"
+"""The table in which version 0.7 marked passed effects. The value of a row is the encoded key of an effect."""
+
 
 def convert(reader: Reader, location: str) -> Write:
     """Return the rows to put or delete. Raise `MigrationRefusedError`, which names `location`, if there is an obstacle.
@@ -50,7 +53,8 @@ def convert(reader: Reader, location: str) -> Write:
     _check_obstacles(reader, location)
     # No worker of version 0.7 can claim a job again.
     workers = [(key, None) for key in _keys(reader, WORKERS)]
-    return Write(rows=[*workers, *_correct_snapshots(reader)])
+    passed_marks = [(key, None) for key in _keys(reader, _PASSED)]
+    return Write(rows=[*workers, *passed_marks, *_correct_snapshots(reader)])
 
 
 def _check_obstacles(reader: Reader, location: str) -> None:
@@ -62,7 +66,7 @@ def _check_obstacles(reader: Reader, location: str) -> None:
 
 def _passed_effects(reader: Reader) -> Iterator[str]:
     """Yield the key of each effect that `on_unresolved="pass"` has left undone, and that nothing has settled since."""
-    entries = [_last_record(reader, row.value) for row in scan_all(reader, PASSED) if row.problem is None]
+    entries = [_last_record(reader, row.value) for row in scan_all(reader, _PASSED) if row.problem is None]
     # Version 0.7 deleted the mark of an effect that `intents` no longer returned, but kept its record.
     failed = [row.record for row in scan_all(reader, PHASES + bytes([FAILED])) if row.problem is None]
     entries += [entry for entry in failed if entry.reason == "passed"]

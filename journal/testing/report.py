@@ -18,7 +18,7 @@ _HINTS: Final = {
     "lost": "Return from `run` only after the provider has confirmed the request, and call `recover` at startup. "
     "Send notices about failures to a provider that is not passed to crash_points.",
     "unsettled": "Retry unfinished effects at every startup, and check for errors in `run` and `reconcile`. "
-    "Use `on_unresolved` to let `recover` pass permanent failures.",
+    "List final refusals in `permanent`, so that `recover` continues after them.",
     "overlooked": "Check that `reconcile` looks up the key that `run` sends, and reads every page of a listing.",
 }
 _NO_RUN: Final = "no crash was injected during `run`; run an effect in the scenario's own process on its first start"

@@ -343,20 +343,6 @@ def test_corrupt_effect_stops_recovery(corrupt_journal: Journal) -> None:
     assert called.count == 0
 
 
-@pytest.mark.parametrize("mode", ["constant", "callable"])
-def test_pass_policy_continues_past_corrupt_effect(corrupt_journal: Journal, mode: str) -> None:
-    called = unused()
-    policy: Any = "pass" if mode == "constant" else lambda intent, _: "pass"
-    head = corrupt_journal.head()
-
-    settled = corrupt_journal.recover(
-        0, intents=lambda _: [Intent("bad", called, called)], stream="fine", on_unresolved=policy
-    )
-
-    assert (settled, settled.stopped, settled.passed) == (3, None, 1)
-    assert (called.count, corrupt_journal.head()) == (0, head)
-
-
 # Isolation of corrupt records
 
 

@@ -21,13 +21,13 @@ VERDICTS = {
 TRANSITIONS = {
     # To intent, accepted, uncertain, failed, released, cleared, late:
     # (a)lways, if (i)dempotent, by an (o)perator, or never.
-    None: "a--a---",
+    None: "a------",
     Phase.INTENT: "iaaaaa-",
     Phase.RELEASED: "iaaa-a-",
     Phase.FAILED: "aiii-a-",
     Phase.UNCERTAIN: "-ooo-a-",
     Phase.ACCEPTED: "-o---a-",
-    Phase.CLEARED: "a--a---",
+    Phase.CLEARED: "a------",
 }
 
 

@@ -66,12 +66,6 @@ class FakeSource:
     def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
-    def mark_passed(self, effect: FakeEffect) -> Steps[None]:
-        return done(None)
-
-    def unmark_passed(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
-        return done(None)
-
     def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
         return done(None)
 

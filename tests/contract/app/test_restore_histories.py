@@ -240,16 +240,6 @@ def test_logged_effect_without_a_lookup_does_not_wait_for_its_grace_period(shop:
     assert shop.j.effect("k", run=shop.send, grace=60) == Uncertain()
 
 
-def test_clearing_an_effect_that_was_only_passed_does_not_rule_out_a_lost_attempt(shop: Shop) -> None:
-    intents = [Intent("k", run=shop.send, idempotent=False)]
-    shop.lose(lambda: send(shop))
-    shop.j.confirm_restored()
-    shop.j.recover(0, intents=lambda _: intents, on_unresolved="pass")
-    clear(shop)
-    look_up(shop)
-    assert shop.sent == ["mail"]
-
-
 def test_cursor_beyond_the_end_of_the_log_is_not_taken_for_a_lost_one(shop: Shop) -> None:
     def check() -> None:
         with pytest.raises(journal.errors.InvalidCursorError) as raised:

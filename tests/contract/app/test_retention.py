@@ -585,14 +585,14 @@ def test_operation_with_an_unsettled_low_level_effect_is_kept(shop: Shop) -> Non
 
     shop.handler(start="beginning")
     j = shop.app.journal
-    opened, _, settled, _ = j.append_all("orders", [(name, 1) for name in ("open", "passed", "settled", "last")])
+    opened, _, settled, _ = j.append_all("orders", [(name, 1) for name in ("open", "failed", "settled", "last")])
     leave_open(j, opened.effect_key("mail"))
-    j.recover(opened.position, limit=1, intents=lambda _: [Intent("passed", refuse)], on_unresolved="pass")
+    j.recover(opened.position, limit=1, intents=lambda _: [Intent("failed", refuse)])
     j.recover(settled.position - 1, limit=1, intents=lambda _: [Intent("settled", lambda: 1)])
 
     shop.recover(0, DAY)
 
-    assert shop.operations() == ["open", "passed"]
+    assert shop.operations() == ["open", "failed"]
     detail = Admin(j).effect("settled")
     assert detail is not None
     assert detail.op_id is None

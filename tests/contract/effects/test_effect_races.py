@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
-from journal._store import PASSED, OwnerStatus, Pending, Row, Write
+from journal._store import OwnerStatus, Pending, Row, Write
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.stubs import Boom, Clock, Stub, unused
@@ -209,14 +209,6 @@ def test_intent_is_not_committed_ahead_of_an_iterator(j: Journal) -> None:
     j.recover(intents=lambda c: containers[c.op_id]([Intent(c.op_id, Stub("id"))]))
 
     assert [entry.fields["key"] for entry in j.log(after=3)] == list("aabbcc")
-
-
-def test_corrupt_mark_of_a_passed_effect_does_not_stop_recovery(j: Any) -> None:
-    j.append("s", 1, op_id="1")
-    corrupt = Row(PASSED + b"?", 0, problem="wrong checksum")
-    j._store.scan = lambda start, *_: [corrupt] if start == PASSED else []
-
-    assert j.recover(intents=lambda _: [Intent("k", Stub("id"))]).ran == 1
 
 
 def test_recovery_ends_if_one_of_its_tasks_is_cancelled_before_it_starts() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from journal import Intent, Journal, NotPerformed, Uncertain
+from journal import Journal, NotPerformed, Uncertain
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.stubs import START, Clock, Stub, unused
 
@@ -171,16 +171,12 @@ def test_effects_can_change_while_they_are_listed(j: Journal) -> None:
 
 @pytest.mark.slow
 def test_listing_spans_multiple_pages(j: Journal) -> None:
-    j.append_all("s", [(str(index), index) for index in range(600)])
-    j.recover(0, intents=lambda c: [_intent(c)], on_unresolved="pass")
+    for index in range(600):
+        leave_failed(j, ("k", index))
 
     assert listed(j.effects()) == [("k", index) for index in range(600)]
     assert listed(j.unfinished()) == [("k", index) for index in range(600)]
     assert listed(j.effects(after=("k", 511), limit=3)) == [("k", 512), ("k", 513), ("k", 514)]
-
-
-def _intent(c: Any) -> Intent:
-    return Intent(("k", c.data), unused(), unused())
 
 
 # unfinished

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import Intent, Journal
+from journal import Journal
 from journal._core.removal import pruning
 from journal._format.records import CompactionRecord, DeletionRow
 from journal._format.tables import FLOORS
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key
-from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, PASSED, STREAMS, encode, pack_u64
+from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, STREAMS, encode, pack_u64
 from journal.errors import (
     CompactedCursorError,
     CorruptRecordError,
@@ -26,7 +26,7 @@ from journal.errors import (
 from tests.support.accounts import apply_entry, put, summing
 from tests.support.journals import accept, data_file, leave_failed, leave_open
 from tests.support.rows import before_call, commit
-from tests.support.stubs import Stub, unused
+from tests.support.stubs import Stub
 
 FUTURE = 2**62
 Corrupt = Callable[..., Journal]
@@ -168,17 +168,6 @@ def test_corrupt_open_effect_blocks_compaction(j: Journal, corrupt: Corrupt, key
 
     assert caught.value.key == key
     assert j.compact("s", 2, past_effects=[key]) == 2
-
-
-@pytest.mark.lmdb
-def test_corrupt_row_of_passed_operation_blocks_compaction(j: Journal, corrupt: Corrupt) -> None:
-    j.recover(intents=lambda _: [Intent("charge", unused(), unused())], on_unresolved="pass", limit=1)
-    accept(j, "charge")
-    j = corrupt(PASSED)
-
-    with pytest.raises(CorruptRecordError):
-        j.compact("s", 2)
-    assert j.floor() == 0
 
 
 # Interrupted and concurrent calls

@@ -444,26 +444,6 @@ def test_effect_started_by_recover_blocks_compaction_under_any_key(
     assert j.compact("s", 3) == 3
 
 
-@pytest.mark.parametrize("is_recovered", [True, False])
-def test_passed_operation_blocks_compaction_after_passed_effect_settles(j: Journal, is_recovered: bool) -> None:
-    def intents(_: Committed) -> list[Intent]:
-        return [Intent("charge", unused(), unused()), Intent("ship", ship)]
-
-    ship = Stub("parcel")
-    fill(j, 2)
-    j.recover(1, intents=intents, on_unresolved="pass")
-    accept(j, "charge")
-    assert j.compact("s", 1) == 1
-
-    with pytest.raises(InvalidCompactionError, match="passed") as caught:
-        j.compact("s", 2)
-
-    assert (caught.value.key, ship.count) == ("charge", 0)
-    if is_recovered:
-        j.recover(1, intents=intents)
-    assert j.compact("s", 2, past_effects=[] if is_recovered else ["charge"]) == 2
-
-
 class Order(msgspec.Struct):
     prices: dict[str, Any]
 

@@ -380,8 +380,6 @@ def test_recovery_stops_at_pruned_effect_with_different_guarantee(j: Journal, cl
 
     assert stopped is not None
     assert (stopped.key, stopped.reason) == ("k", "conflict")
-    passed = j.recover(intents=lambda committed: [Intent("k", run=unused())], on_unresolved="pass")
-    assert (passed.stopped, passed.passed) == (None, 1)
 
 
 # A full journal

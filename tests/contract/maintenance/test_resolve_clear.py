@@ -366,12 +366,3 @@ def test_clear_survives_reopening(open_journal: Callable[..., Journal]) -> None:
     assert again.record("k") is None
     assert again.unfinished() == []
     assert again.effect("k", run=Stub("new"), reconcile=unused()) == Accepted("new", "run")
-
-
-def test_effect_that_was_never_attempted_can_be_resolved_as_not_performed(j: Journal) -> None:
-    j.append("orders", 1, op_id="1")
-    j.recover(intents=lambda _: [Intent("k", unused())], on_unresolved="pass")
-
-    j.resolve("k", NotPerformed("never sent"), expected_position=position(j, "k"), reason="checked")
-
-    assert j.history("k")[-1].via == "resolve"

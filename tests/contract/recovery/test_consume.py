@@ -181,17 +181,6 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
     assert stop.reason == "orphaned"
 
 
-def test_effect_that_one_consumer_passed_still_protects_its_event(j: Journal) -> None:
-    position = order(j, "1")
-    consume(j, str, on_unresolved="pass")
-    j.wait_for_cursor("mail", position)
-    consume(j, str, "index")
-    j.wait_for_cursor("index", position)
-
-    with pytest.raises(errors.InvalidCompactionError):
-        j.compact("orders", position)
-
-
 @pytest.mark.slow
 def test_backlog_costs_one_commit_per_effect_and_waiting_costs_none(j: Journal) -> None:
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(300)])

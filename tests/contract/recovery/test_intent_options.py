@@ -87,9 +87,8 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
     assert (sorted(shop.attempts), shop.shipped) == (["bad", "good"], ["good"])
 
 
-def test_permanent_failure_of_a_passed_effect_allows_compaction(j: Journal) -> None:
+def test_permanent_failure_allows_compaction(j: Journal) -> None:
     position = order(j, "bad")
-    j.recover(intents=Shop().intents, on_unresolved="pass")
     j.recover(intents=Shop().intents)
 
     assert j.compact("orders", position) == position

@@ -551,20 +551,6 @@ def test_decoded_operation_matches_original_request(open_journal: Callable[..., 
     assert (settled.stopped, settled.reused) == (None, 1)
 
 
-@pytest.mark.parametrize("kind", ["request", "guarantee"])
-def test_pass_policy_continues_past_conflict(j: Journal, kind: str) -> None:
-    append(j, "a", "b")
-    leave_failed(j, ("k", "a"), request=1)
-    before = j.record(("k", "a"))
-    run = Stub("m-1")
-    intents = intent_per_operation(run, unused(), request=2) if kind == "request" else intent_per_operation(run)
-
-    settled = j.recover(0, intents=intents, on_unresolved=lambda i, _: "pass" if i.key == ("k", "a") else "retry")
-
-    assert (settled, settled.stopped, settled.passed, settled.ran) == (2, None, 1, 1)
-    assert j.record(("k", "a")) == before
-
-
 @pytest.mark.parametrize("interrupt", [KeyboardInterrupt(), SystemExit(1)], ids=repr)
 def test_base_exception_from_run_propagates(j: Journal, interrupt: BaseException) -> None:
     append(j, "a", "b", "c")
@@ -710,114 +696,6 @@ def test_skip_stops_before_the_operation(j: Journal, phase: str, mode: str) -> N
     assert (called.count, j.head()) == (0, head)
 
 
-@pytest.mark.parametrize("mode", ["constant", "callable"])
-@pytest.mark.parametrize("phase", ["open", "failed"])
-def test_pass_policy_leaves_unfinished_effect_unchanged(j: Journal, phase: str, mode: str) -> None:
-    append(j, "a", "b")
-    LEAVE[phase](j, ("k", "a"))
-    accept(j, ("k", "b"))
-    head, before, called = j.head(), j.record(("k", "a")), unused()
-
-    settled = j.recover(
-        0,
-        intents=intent_per_operation(called, called),
-        on_unresolved="pass" if mode == "constant" else lambda *_: "pass",
-    )
-
-    assert (settled, settled.stopped, counts(settled)) == (2, None, (0, 1, 0, 0, 1))
-    assert (called.count, j.head(), j.record(("k", "a"))) == (0, head, before)
-
-
-@pytest.mark.parametrize("reconcile", [None, Stub()], ids=["idempotent", "at_most_once"])
-def test_pass_policy_records_new_effect_as_failed(j: Journal, reconcile: Any) -> None:
-    append(j, "a", "b")
-    called = unused()
-
-    settled = j.recover(0, intents=intent_per_operation(called, reconcile, request={"amount": 1}), on_unresolved="pass")
-
-    assert (settled, settled.stopped, counts(settled)) == (2, None, (0, 0, 0, 0, 2))
-    assert called.count == 0
-    unfinished = j.unfinished()
-    assert [r.key for r in unfinished] == [("k", "a"), ("k", "b")]
-    guarantee = "idempotent" if reconcile is None else "at_most_once"
-    assert {(r.phase, r.reason, r.attempts, r.guarantee) for r in unfinished} == {("failed", "passed", 0, guarantee)}
-    with pytest.raises(EffectConflictError):
-        _call(j, guarantee, request={"amount": 2})
-    with pytest.raises(EffectConflictError):
-        _call(j, "at_most_once" if guarantee == "idempotent" else "idempotent", request={"amount": 1})
-
-
-def _call(j: Journal, guarantee: str, *, request: Any) -> None:
-    if guarantee == "idempotent":
-        j.run_effect(("k", "a"), unused(), request=request)
-    else:
-        j.effect(("k", "a"), run=unused(), reconcile=unused(), request=request)
-
-
-def test_passed_effect_runs_on_next_recovery(j: Journal) -> None:
-    append(j, "a")
-    j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved="pass")
-
-    settled = j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()))
-
-    assert (settled, settled.ran) == (1, 1)
-    record = j.record(("k", "a"))
-    assert record is not None
-    assert (record.phase, record.attempts) == ("accepted", 1)
-    assert phases(j, ("k", "a")) == ["failed", "intent", "accepted"]
-
-
-def test_passed_new_effect_runs_despite_retry_failed_false(j: Journal) -> None:
-    append(j, "1")
-    j.recover(intents=lambda _: [Intent("k", run=unused())], on_unresolved="pass")
-
-    assert j.run_effect("k", lambda: "done", retry_failed=False) == "done"
-
-
-def test_passing_twice_writes_once(j: Journal) -> None:
-    append(j, "a")
-    j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved="pass")
-
-    settled = j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved="pass")
-
-    assert (settled, settled.passed, j.head()) == (1, 1, 2)
-
-
-def test_passing_an_effect_skips_the_rest_of_its_operation(j: Journal) -> None:
-    append(j, "a", "b")
-    never = unused()
-    intents = by_operation(a=[effect("a1"), effect("poison", never), effect("a3")], b=[effect("b1")])
-
-    settled = j.recover(0, intents=intents, on_unresolved=lambda i, _: "pass" if i.key == "poison" else "retry")
-
-    assert (settled, settled.stopped, counts(settled)) == (2, None, (2, 0, 0, 0, 1))
-    assert j.record("a3") is None
-    assert never.count == 0
-    assert [r.key for r in j.unfinished()] == ["poison"]
-
-
-@pytest.mark.parametrize("state", ["accepted", "in flight"])
-def test_pass_policy_does_not_overwrite_concurrent_run(j: Journal, state: str) -> None:
-    append(j, "a")
-    blocker = BlockingStub("theirs")
-    calls: list[BackgroundCall[Any]] = []
-
-    def policy(*_: Any) -> Any:
-        calls.append(BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused())))
-        blocker.wait_until_entered()
-        if state == "accepted":
-            blocker.open()
-            calls[0].result()
-        return "pass"
-
-    settled = j.recover(0, intents=by_operation(a=[effect("k", unused())]), on_unresolved=policy)
-    blocker.open()
-
-    assert (settled, settled.stopped) == (1, None)
-    assert calls[0].result() == Accepted("theirs", "run")
-    assert phases(j, "k") == ["intent", "accepted"]
-
-
 @pytest.mark.parametrize("source", ["on_unresolved", "on_uncertain", "progress"])
 def test_callback_exception_leaves_no_unfinished_effect(j: Journal, source: str) -> None:
     append(j, "a", "b", "c")
@@ -884,7 +762,7 @@ def test_reentrant_call_during_recovery_raises(j: Journal) -> None:
 
 # Invalid arguments
 
-INVALID_POLICIES = [None, "", "Retry", "stop", True, 1]
+INVALID_POLICIES = [None, "", "Retry", "pass", "stop", True, 1]
 
 
 @pytest.mark.parametrize("answer", INVALID_POLICIES, ids=repr)

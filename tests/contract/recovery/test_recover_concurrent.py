@@ -569,17 +569,6 @@ def test_on_uncertain_policy_is_applied(j: Journal, when: str, policy: Any) -> N
         assert stop_of(settled) == (2, 3, ("k", 2), "uncertain")
 
 
-def test_pass_policy_is_applied_to_each_effect(j: Journal) -> None:
-    append(j, *range(10))
-    policy = Stub(lambda intent, record: "pass" if cast("Any", intent.key)[1] % 3 == 0 else "retry")
-
-    settled = j.recover(0, intents=intent_per_operation(Stub("m"), unused()), on_unresolved=policy, concurrency=3)
-
-    assert (settled, settled.stopped, counts(settled)) == (10, None, (6, 0, 0, 0, 4))
-    assert policy.count == 10
-    assert [(r.key, r.reason) for r in j.unfinished()] == [(("k", n), "passed") for n in (0, 3, 6, 9)]
-
-
 def test_skip_policy_stops_at_first_skipped_operation(j: Journal) -> None:
     append(j, *range(6))
 

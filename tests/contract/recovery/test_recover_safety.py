@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, Settled
-from journal.errors import InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub
@@ -28,20 +27,6 @@ def test_nothing_ships_after_an_uncertain_charge(j: Journal) -> None:
 
     assert stops == [("unresolved", "charge"), ("uncertain", "charge"), ("uncertain", "charge")]
     assert j.record("ship") is None
-
-
-@pytest.mark.parametrize("on_orphaned", ["stop", "ignore"])
-def test_passed_operation_is_kept_until_all_of_its_intents_settle(j: Journal, on_orphaned: Any) -> None:
-    plan = [Intent("charge", Stub("id")), Intent("ship", Stub("id"))]
-    for _ in range(2):
-        j.recover(intents=lambda _: plan, on_unresolved="pass")
-    j.run_effect("charge", Stub("id"))
-    j.recover(intents=lambda _: [], on_orphaned="ignore")  # Another consumer.
-
-    with pytest.raises(InvalidCompactionError):
-        j.compact("orders", 1)
-    assert j.recover(intents=lambda _: plan, on_orphaned=on_orphaned).ran == 1
-    assert j.compact("orders", 1) == 1
 
 
 @pytest.mark.parametrize("container", [list, iter])

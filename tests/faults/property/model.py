@@ -75,8 +75,6 @@ class Record:
     proof: Any = None
     via: str | None = None
     reason: str | None = None
-    was_passed: bool = False
-    """Whether the "pass" policy created the record. If so, `first_at` is unspecified."""
     operation: int = 0
     """The position of the operation for which recovery last started the effect."""
     is_acknowledged: bool = False
@@ -110,7 +108,6 @@ class RecoveryResult:
     reused: int = 0
     reconciled: int = 0
     uncertain: int = 0
-    passed: int = 0
     became_uncertain: int = 0
 
 
@@ -160,8 +157,6 @@ class Model:
     """The positions of the imported operations."""
     commands: dict[str, tuple[tuple[Any, ...], list[Operation]]] = field(default_factory=dict)
     """The arguments and operations of each command's key."""
-    passed: dict[int, set[Key]] = field(default_factory=dict)
-    """The passed keys of each operation, until a recovery settles all of its intents."""
     calls: list[str] = field(default_factory=list)
     """The callbacks called during the current rule, in order."""
 
@@ -314,7 +309,7 @@ class Model:
                 if is_reader and name not in past_cursors and cursor < o.position:
                     raise ExpectedError("InvalidCompactionError", stream=stream)
             unsettled = self.unfinished() + [r for r in self.effects("uncertain") if not r.is_acknowledged]
-            blocking = {r.key for r in unsettled if r.belongs_to(o)} | self.passed.get(o.position, set())
+            blocking = {r.key for r in unsettled if r.belongs_to(o)}
             if blocking - set(past_effects):
                 raise ExpectedError("InvalidCompactionError", stream=stream)
         self.floors[stream] = through
@@ -453,8 +448,7 @@ class Model:
             return record.proof
         if record is not None and record.phase == "uncertain":
             raise ExpectedError("EffectUnresolvedError", key=key, reason="uncertain")
-        # An effect that recovery passed has no attempts, so running it is not a retry.
-        if record is not None and record.phase == "failed" and record.attempts and not retry_failed:
+        if record is not None and record.phase == "failed" and not retry_failed:
             raise ExpectedError("EffectFailedError", key=key)
         if record is not None and record.reason == "proof-rejected":
             raise ExpectedError("EffectUnresolvedError", key=key, reason="proof-rejected")
@@ -553,15 +547,9 @@ class Model:
                     return recovery
             for intent in own_intents:
                 reason = self._settle(recovery, intent, operation.position, on_unresolved, on_uncertain)
-                if reason == "passed":
-                    recovery.passed += 1
-                    self.passed.setdefault(operation.position, set()).add(intent.key)
-                    break
                 if reason is not None:
                     recovery.stopped = (operation.position, intent.key, reason)
                     return recovery
-            else:
-                self.passed.pop(operation.position, None)
             recovery.cursor = operation.position
         return recovery
 
@@ -573,33 +561,16 @@ class Model:
         on_unresolved: Callable[[Key], str],
         on_uncertain: Callable[[Key], str],
     ) -> str | None:
-        """Settle one intent. Return the stop reason, "passed", or `None` to continue."""
+        """Settle one intent. Return the stop reason, or `None` to continue."""
         key, record = intent.key, self.records.get(intent.key)
         if self.conflicts(key, intent.guarantee, intent.request):
-            if on_unresolved(key) == "pass":
-                return "passed"
             return "conflict"
         if record is not None and record.phase == "accepted":
             recovery.reused += 1
             return None
         if record is None or record.phase != "uncertain":
-            result = on_unresolved(key)
-            if result == "skip":
+            if on_unresolved(key) == "skip":
                 return "skipped"
-            if result == "pass":
-                if record is None:
-                    self.records[key] = Record(
-                        key,
-                        intent.guarantee,
-                        "failed",
-                        0,
-                        self.now,
-                        fingerprint(intent.request),
-                        was_passed=True,
-                        operation=operation,
-                    )
-                    self._fail(key, reason="passed")
-                return "passed"
             call_count = len(self.calls)
             try:
                 if intent.guarantee == "idempotent":

@@ -7,8 +7,9 @@ from typing import Any
 
 from hypothesis import given, settings, strategies as st
 
-from journal import Intent, Journal
+from journal import Journal
 from journal.testing.memory import temporary_directory
+from tests.support.journals import leave_failed
 from tests.support.stubs import unused
 
 from .model import Key, order, starts_with
@@ -37,10 +38,8 @@ key_lists = st.lists(keys, min_size=1, max_size=12, unique_by=lambda key: (type(
 def journal_with(found: list[Key]) -> Iterator[Journal]:
     """Yield a journal with an unfinished effect for each key."""
     with temporary_directory() as directory, open_quietly(directory / "journal") as j:
-        j.append_all("s", [(str(index), index) for index in range(len(found))])
-        intents = [Intent(key, unused(), unused()) for key in found]
-        settled = j.recover(0, intents=lambda committed: [intents[committed.data]], on_unresolved="pass")
-        assert settled.passed == len(found)
+        for key in found:
+            leave_failed(j, key)
         yield j
 
 

@@ -484,7 +484,7 @@ class JournalMachine(RuleBasedStateMachine):
         number=positions,
         stream=st.sampled_from([None, None, *STREAMS]),
         limit=st.one_of(st.none(), st.integers(1, 4)),
-        constant=st.sampled_from([None, "retry", "retry", "retry", "skip", "pass"]),
+        constant=st.sampled_from([None, "retry", "retry", "retry", "skip"]),
         on_uncertain=st.sampled_from(["accept", "accept", "stop"]),
     )
     def recover(
@@ -500,7 +500,7 @@ class JournalMachine(RuleBasedStateMachine):
         rng = random.Random(seed)
         cursor = self.model.floor() if number % 2 else self.cursor_at(number)
         plan = self.plan(rng, dies=False)
-        results = rng.choices(["retry", "retry", "retry", "pass", "skip"], k=len(KEYS))
+        results = rng.choices(["retry", "retry", "retry", "retry", "skip"], k=len(KEYS))
 
         def policy(key: Any) -> Any:
             return constant or results[KEYS.index(key)]
@@ -672,7 +672,7 @@ class JournalMachine(RuleBasedStateMachine):
             assert (record is None) == (expected is None)
             if record is not None and expected is not None:
                 assert plain_record(record) == plain_record(expected)
-                assert expected.was_passed or record.first_at == expected.first_at
+                assert record.first_at == expected.first_at
                 if expected.reason is not None and expected.phase in ("intent", "failed"):
                     assert record.reason == expected.reason
                     assert expected.phase == "failed" or record.error
@@ -730,7 +730,6 @@ def assert_same_recovery(real: Settled, expected: RecoveryResult, *, is_skipping
         assert (stop.position, stop.key) == (position, key)
         # The reason is unspecified for a conflict that would also be skipped.
         assert stop.reason == reason or (is_skipping and {stop.reason, reason} == {"conflict", "skipped"})
-    assert real.passed == expected.passed
     # An effect that was resolved while it ran may count as either run or reused.
     assert real.ran + real.reused == expected.ran + expected.reused or expected.stopped is not None
     if not was_resolved:

@@ -112,7 +112,7 @@ def stop_of(settled: Settled) -> tuple[Any, ...]:
     kinds=behaviours,
     implied=operations,
     concurrency=st.integers(2, 5),
-    on_unresolved=st.sampled_from(["retry", "retry", "retry", "pass", "skip"]),
+    on_unresolved=st.sampled_from(["retry", "retry", "retry", "retry", "skip"]),
     on_uncertain=st.sampled_from(["accept", "accept", "stop"]),
 )
 def test_concurrent_recovery_matches_sequential_recovery(

@@ -167,7 +167,7 @@ class Audit:
         if entry.attempts != sum(event.phase is INTENT for event in (*history, entry)):
             return "wrong number of attempts"
         if not history:
-            return None if phase is INTENT or entry.reason == "passed" else "outcome without an intent"
+            return None if phase is INTENT else "outcome without an intent"
         last = history[-1]
         if phase is not CLEARED and last.phase is ACCEPTED:
             return "accepted outcome was replaced"
@@ -244,7 +244,7 @@ class Audit:
         if head is None:
             return False
         history = self.history(key)
-        if not history or history[-1].reason == "passed":
+        if not history:
             return True
         return history[-1].guarantee is AT_MOST_ONCE and history[-1].phase is FAILED and self.position(key) <= head
 
@@ -328,7 +328,7 @@ def is_open(history: list[EffectEntry]) -> bool:
             attempts += 1
         elif event.via in (VIA_RECONCILE, VIA_RESOLVE):
             attempts = 0
-        elif event.phase is FAILED and event.reason != "passed" and "Boom" not in (event.error or ""):
+        elif event.phase is FAILED and "Boom" not in (event.error or ""):
             attempts -= 1
     return attempts > 0
 

@@ -196,16 +196,12 @@ class Recovery:
             if row.position > settled:
                 sim.check(not settled.stopped or settled.stopped.position == row.position, "wrong stop", settled)
                 break
-            keys = (provider.key for provider in sim.providers_of(row.record))
-            for key in keys:
-                if self._answers.get(key) == "pass":
-                    sim.check(current_call.get().acquired.keys().isdisjoint(keys), "effect after a passed one", key)
-                    break
-                sim.check(self._is_done(key), "cursor is past an unsettled effect", key, settled)
+            for provider in sim.providers_of(row.record):
+                sim.check(self._is_done(provider.key), "cursor is past an unsettled effect", provider.key, settled)
 
     def _is_done(self, key: Any) -> bool:
         has_settled = any(row.record.phase in SETTLED for row in self._sim.audit.events[key])
-        return has_settled and self._answers.get(key) not in ("skip", "stop", "pass")
+        return has_settled and self._answers.get(key) not in ("skip", "stop")
 
     def _intents(self, committed: Committed) -> Iterable[Intent]:
         self._sim.may_raise()
@@ -222,7 +218,7 @@ class Recovery:
 
     def on_unresolved(self, intent: Intent, _: Any) -> str:
         """Answer at random."""
-        return self._answer(intent, ["retry"] * 5 + ["pass", "skip"])
+        return self._answer(intent, ["retry"] * 6 + ["skip"])
 
     def on_uncertain(self, intent: Intent, _: Any) -> str:
         """Answer at random."""

@@ -329,21 +329,11 @@ def compact_streams(j: journal.Journal, names: list[str]) -> None:
         j.compact(name, through=j.append(name, 1, op_id="1").position)
 
 
-def pass_effects(j: journal.Journal, names: list[str]) -> None:
-    cursor = j.head()
-    j.append_all("orders", [(name, 1) for name in names])
-    settled = j.recover(
-        cursor, intents=lambda event: [Intent(event.effect_key("mail"), lambda: 1 / 0)], on_unresolved="pass"
-    )
-    assert settled.stopped is None
-
-
-@pytest.mark.parametrize("add_history", [compact_streams, pass_effects])
-def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: Counter[str], add_history: Call) -> None:
+def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: Counter[str]) -> None:
     received = []
     with journal.open(postgres_url) as j:
         for numbers in (range(20), range(20, 200)):
-            add_history(j, list(map(str, numbers)))
+            compact_streams(j, list(map(str, numbers)))
             cursor = j.head()
             counts.clear()
             j.append("account", 1, op_id=str(cursor))

@@ -62,7 +62,7 @@ def paste_first_command(output: str, answers: str = "") -> str:
     return result.stdout
 
 
-def test_own_cursor_held_for_a_week_is_stuck_until_its_effect_is_passed(tmp_path: Path) -> None:
+def test_own_cursor_held_for_a_week_is_stuck_until_it_is_moved(tmp_path: Path) -> None:
     with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append("orders", {}, op_id=HOSTILE)
         j.save_cursor("receipts", j.recover(intents=bouncing_mail))
@@ -77,12 +77,37 @@ def test_own_cursor_held_for_a_week_is_stuck_until_its_effect_is_passed(tmp_path
     (cursor,) = run_json("status", tmp_path)[0]["cursors"]
     assert (cursor["op_id"], cursor["error"]) == (HOSTILE, "NotPerformed: blocked")
 
+    assert run("cursor", tmp_path, "receipts", "--to", "1", "--reason", "blocked").exit_code == 0
+    assert run("status", tmp_path).exit_code == 0
+
+
+@pytest.mark.parametrize(
+    "error", [journal.NotPerformed("blocked"), TimeoutError()], ids=["failed", "may have happened"]
+)
+def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_path: Path, error: Exception) -> None:
+    shipped: list[str] = []
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        def charge() -> None:
+            if event.op_id == "bad":
+                raise error
+
+        return [
+            journal.Intent(event.effect_key("charge"), charge, idempotent=True),
+            journal.Intent(event.effect_key("ship"), lambda: shipped.append(event.op_id), idempotent=True),
+        ]
+
+    with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
+        j.append_all("orders", [("bad", {}), ("good", {})])
+        j.save_cursor("orders", j.recover(intents=intents))
+    assert "journal cursor --to 1" in run("skip", tmp_path, "orders", "1", "--reason", "blocked").output
+
+    (command,) = [line for line in run("status", tmp_path).stdout.splitlines() if "journal cursor" in line]
+    assert run(*shlex.split(command)[1:]).exit_code == 0
+
     with journal.open(tmp_path) as j:
-        j.save_cursor("receipts", j.recover(intents=bouncing_mail, on_unresolved="pass"))
-        assert metric(j, "journal_effects_passed") == 1
-    result = run("status", tmp_path)
-    assert result.exit_code == 0
-    assert "Passed effects: 1" in result.stdout
+        assert j.recover(j.cursor("orders"), intents=intents).stopped is None
+    assert shipped == ["good"]
 
 
 @pytest.mark.parametrize("intents, error", [(bouncing_mail, "NotPerformed"), (lambda _: 1 / 0, "ZeroDivision")])

@@ -32,6 +32,12 @@ RENAMES: dict[str, list[Rename]] = {
 
 EDITS: dict[str, list[Edit]] = {
     "v0.7": [
+        Edit(
+            "consumers.py",
+            'options["on_unresolved"] = lambda intent, record: "pass" if record and record.phase == "failed" else "retry"',
+            "",
+        ),
+        Edit("consumers.py", 'seen["passed"] = Admin(j).status().passed', ""),
         Edit("events.py", 'seen["passed_effects_run"] = j.recover(0, intents=intents, stream="letters").ran', ""),
         Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),
         Edit("service.py", "@app.handler(on=Confirmed | Closed,", "@app.reaction(Confirmed | Closed,"),

@@ -45,6 +45,11 @@ def expect_uncertain(key: tuple[str | int, ...], expected: Expected) -> None:
         expected.report[part]["effects"][str(key)] = "uncertain"
 
 
+def expect_no_transfer(expected: Expected) -> None:
+    expect_uncertain(PASSED_TRANSFER, expected)
+    del expected.report["result"]["passed"]
+
+
 def expect_no_letter(expected: Expected) -> None:
     """Remove the effects of the passed event, which version 0.7 ran by recovering from 0."""
     expect_uncertain(PASSED_LETTER, expected)
@@ -52,11 +57,12 @@ def expect_no_letter(expected: Expected) -> None:
     expected.requests = [each for each in expected.requests if (each["what"], each["outcome"]) not in undone]
     del expected.report["after"]["effects"][str(("letters", 1, "passed refused", "file"))]
     del expected.report["result"]["passed_effects_run"]
+    expected.report["result"]["compact_passed"] = None  # The event is no longer needed.
 
 
 SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
     ("v0.7", "consumers"): [
-        Settlement('"transfer 2"', partial(give_up, PASSED_TRANSFER), partial(expect_uncertain, PASSED_TRANSFER)),
+        Settlement('"transfer 2"', partial(give_up, PASSED_TRANSFER), expect_no_transfer),
     ],
     ("v0.7", "events"): [
         Settlement('"passed refused"', partial(give_up, PASSED_LETTER), expect_no_letter),

@@ -338,15 +338,15 @@ def test_failing_reconcile_leaves_the_effect_unsettled(only_crash: Callable[[int
         report.check()
 
 
-def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[Any], Any] | None, **policies: Any) -> None:
+def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[Any], Any] | None, **options: Any) -> None:
     """Append operations "a" and "b" and recover one effect for each."""
 
     def intents(committed: journal.Committed) -> list[Intent]:
-        return [Intent(committed.op_id, run=lambda: run(committed.op_id), reconcile=reconcile)]
+        return [Intent(committed.op_id, run=lambda: run(committed.op_id), reconcile=reconcile, **options)]
 
     with journal.open(path) as j:
         j.append_all("mail", [(key, {}) for key in "ab"])
-        j.recover(intents=intents, on_uncertain="accept", **policies)
+        j.recover(intents=intents, on_uncertain="accept")
 
 
 def deliver_then_time_out(provider: FakeProvider, key: str) -> Any:
@@ -358,9 +358,13 @@ def deliver_then_misparse(provider: FakeProvider, key: str) -> Any:
     return answer["id"]
 
 
+class BadAddress(NotPerformed):
+    pass
+
+
 def reject_b(provider: FakeProvider, key: str) -> str:
     if key == "b":
-        raise NotPerformed("no such address")
+        raise BadAddress("no such address")
     return provider.deliver(key)
 
 
@@ -374,7 +378,7 @@ def reject_b(provider: FakeProvider, key: str) -> str:
             "'a': 1 .* without a crash: reconcile-failed, ValueError: invalid",
         ),
         (deliver_then_misparse, None, "'a': 1 .* without a crash: TypeError: string indices"),
-        (reject_b, lambda _: None, "'b': 0 .* without a crash: NotPerformed: no such address"),
+        (reject_b, lambda _: None, "'b': 0 .* without a crash: BadAddress: no such address"),
     ],
     ids=["reconcile raises", "run raises", "permanent failure"],
 )
@@ -390,10 +394,6 @@ def test_effect_unsettled_without_a_crash_is_reported_with_its_error(
         report.check()
 
 
-def pass_failed(_intent: Intent, record: journal.values.EffectRecord | None) -> str:
-    return "pass" if record is not None and record.phase == "failed" else "retry"
-
-
 def call_each(path: str, run: Callable[[str], Any]) -> None:
     with journal.open(path) as j:
         for key in "ab":
@@ -401,26 +401,15 @@ def call_each(path: str, run: Callable[[str], Any]) -> None:
                 j.effect(key, run=partial(run, key), reconcile=lambda _: None)
 
 
-def retry_then_pass(path: str, run: Callable[[str], Any]) -> None:
-    recover_two(path, run, None)
-    recover_two(path, run, None, on_unresolved="pass")
-
-
-def pass_after_three_attempts(_intent: Intent, record: journal.values.EffectRecord | None) -> str:
-    return "pass" if record is not None and record.attempts == 3 else "retry"
-
-
 @pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "service",
     [
-        retry_then_pass,
-        partial(recover_two, reconcile=None, on_unresolved=pass_after_three_attempts),
-        partial(recover_two, reconcile=None, on_unresolved=pass_failed),
-        partial(recover_two, reconcile=lambda _: None, on_unresolved=pass_failed),
+        partial(recover_two, reconcile=None, permanent=BadAddress),
+        partial(recover_two, reconcile=lambda _: None, permanent=BadAddress),
         call_each,
     ],
-    ids=["tried and passed", "given up", "passed", "passed with reconcile", "caught"],
+    ids=["passed", "passed with reconcile", "caught"],
 )
 def test_continuing_after_a_permanent_failure_passes(service: Callable[..., None]) -> None:
     provider = FakeProvider(deduplicates=True)
@@ -435,7 +424,7 @@ def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
     def reconcile(signal: journal.Signal) -> str | None:
         return provider.find(signal.key) if signal.key == "a" else str(int("no answer"))
 
-    service = partial(recover_two, run=partial(reject_b, provider), reconcile=reconcile, on_unresolved=pass_failed)
+    service = partial(recover_two, run=partial(reject_b, provider), reconcile=reconcile, permanent=BadAddress)
     report = crash_points(service, provider, points_max=10)
 
     assert {violation.key for violation in report.unsettled} == {"b"}

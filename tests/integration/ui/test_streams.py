@@ -124,11 +124,11 @@ def test_journal_without_handlers_shows_its_consumers_and_nothing_about_jobs(j: 
 
     j.save_cursor("abandoned", 0)
     j.append("orders", 1, op_id="7")
-    j.recover(intents=lambda _: [Intent("mail", run=decline)], on_unresolved="pass")
+    j.recover(intents=lambda _: [Intent("mail", run=decline)])
     with mounted(j) as client:
         text = re.sub(r"(?s)<(style|script|footer).*?</\1>", "", client.get("").text)
     assert re.findall("(?i)job|handler|worker|schedule|limit", text) == []
-    assert re.search(r"(?s)passed 1 effect.*behind.*abandoned.*Lag \d", text)
+    assert re.search(r"(?s)behind.*abandoned.*Lag \d", text)
 
 
 def test_paging_lists_each_stream_event_and_consumer_once(j: Journal) -> None:
