@@ -143,10 +143,13 @@ def test_cancelled_job_holds_its_queue_until_its_effect_ends(service: Service) -
 @pytest.mark.parametrize("is_cancelled", [True, False])
 def test_open_intent_of_a_finished_job_is_reconciled(service: Service, is_cancelled: bool) -> None:
     charge = service.effect(send := Stub(Boom()), Stub(NotPerformed()))
-    job = service.calling(Stub(charge, service.step(by_order)), on_diverged="continue").submit(1, id="a")
+    job = service.calling(Stub(charge, service.step(by_order))).submit(1, id="a")
     service.recover()
     if is_cancelled:
         job.cancel()
+    else:
+        service.recover(60)
+        assert job.retry(accept_changes=True)
     service.recover(DAY)
     assert (service.record(service.charge_key).phase, send.count) == ("failed", 1)
 

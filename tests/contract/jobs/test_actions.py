@@ -99,18 +99,17 @@ def test_uncaught_error_for_a_missing_job_is_retried(site: Site, app: App) -> No
     assert (job.result(0), site.done) == (True, [5])
 
 
-@pytest.mark.parametrize("on_diverged,expected", [("park", (DIVERGED, [5])), ("continue", (COMPLETED, [5, 5]))])
-def test_random_id_counts_as_another_path(site: Site, app: App, on_diverged: Any, expected: Any) -> None:
+def test_random_id_counts_as_another_path(site: Site, app: App) -> None:
     other = inbox(site).submit(9, id="a")
 
-    @app.handler(on_diverged=on_diverged)
+    @app.handler
     def work(_: int) -> None:
         other.deliver("pay", 5, id=uuid.uuid4())
         app.sleep("nap", 60)
 
     job = work.submit(1, id="w")
     site.run()
-    assert (status(job), site.done) == expected
+    assert (status(job), site.done) == (DIVERGED, [5])
 
 
 def test_accepted_change_delivers_only_the_new_value(site: Site, app: App) -> None:

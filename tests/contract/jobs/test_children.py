@@ -75,19 +75,18 @@ def test_replay_that_gives_an_id_to_another_item_is_parked(site: Site, app: App,
     assert "another value" in str(job.info().error)
 
 
-@pytest.mark.parametrize("on_diverged", ["park", "continue"])
-def test_accepted_change_of_a_value_keeps_the_first_child(site: Site, app: App, on_diverged: Any) -> None:
+def test_accepted_change_of_a_value_keeps_the_first_child(site: Site, app: App) -> None:
     child = app.handler(name="child")(lambda token: site.done.append(token))
     tokens = Stub("first", "second")
 
-    @app.handler(on_diverged=on_diverged)
+    @app.handler
     def parent(_: int) -> None:
         child.submit(tokens(), id="c")
         app.sleep("nap", 60)
 
     job = parent.submit(1, id="p")
     site.run()
-    assert job.retry(accept_changes=True) == (on_diverged == "park")
+    assert job.retry(accept_changes=True)
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["first"])
 

@@ -184,12 +184,11 @@ def test_permanent_covers_only_the_handlers_own_errors(shop: Shop, cause: str, e
     assert status(job) == end
 
 
-@pytest.mark.parametrize("on_diverged", ["park", "continue"])
-def test_bad_release_cannot_fail_a_job_that_has_acted(shop: Shop, on_diverged: Any) -> None:
+def test_bad_release_cannot_fail_a_job_that_has_acted(shop: Shop) -> None:
     def release(*, is_bad: bool) -> Any:
         app = shop.deploy()
 
-        @app.handler(permanent=ValueError, on_diverged=on_diverged)
+        @app.handler(permanent=ValueError)
         def pay(_: int) -> None:
             if is_bad:
                 raise ValueError("bad release")

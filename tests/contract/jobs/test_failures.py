@@ -211,7 +211,6 @@ def test_handler_result_that_cannot_be_stored_parks_at_once(site: Site, app: App
         ("step", {"run_timeout": 0}, ValueError, "run_timeout"),
         ("step", {"permanent": "ValueError"}, TypeError, "permanent"),
         ("effect", {"limit": "provider"}, TypeError, r"app.limit\(\)"),
-        ("handler", {"on_diverged": "ignore"}, ValueError, "'ignore'"),
         ("handler", {"priority": 5}, TypeError, "priority"),
         ("handler", {"labels": {"a": "b"}}, TypeError, "labels"),
         ("handler", {"debounce": 5}, ValueError, "requires ordered_by"),

@@ -210,7 +210,7 @@ def test_invalid_option_says_what_to_write(app: App, decorator: str, options: An
 # Changed arguments
 
 
-def release(site: Site, *mails: str, kind: str = "effect", on_diverged: Any = "park", **options: Any) -> Any:
+def release(site: Site, *mails: str, kind: str = "effect", **options: Any) -> Any:
     """Deploy a job that sends each of `mails`, which is a name and a text, and then waits for a message."""
     app = site.deploy()
 
@@ -218,7 +218,7 @@ def release(site: Site, *mails: str, kind: str = "effect", on_diverged: Any = "p
     def mail(to: str, text: str) -> None:
         site.done.append(f"{to} {text}")
 
-    @app.handler(on_diverged=on_diverged)
+    @app.handler
     def notify(order: int) -> None:
         for each in mails:
             mail(*each.split())
@@ -239,16 +239,15 @@ def reworded(site: Site, *mails: str, **options: Any) -> Any:
     return job
 
 
-@pytest.mark.parametrize("on_diverged", ["park", "continue"])
 @pytest.mark.parametrize("kind", ["effect", "step"])
-def test_reworded_argument_parks_the_job_until_match_is_deployed(site: Site, kind: str, on_diverged: str) -> None:
-    job = reworded(site, "ann Howdy", "bob Howdy", kind=kind, on_diverged=on_diverged)
+def test_reworded_argument_parks_the_job_until_match_is_deployed(site: Site, kind: str) -> None:
+    job = reworded(site, "ann Howdy", "bob Howdy", kind=kind)
     assert (status(job), site.done) == (DIVERGED, [])
     assert "the argument 'text'" in job.info().error
     assert "only if it is the same call reworded, declare it with match=['to']" in job.info().error
     assert "another call, which needs app.patched()" in job.info().error
 
-    job = release(site, "ann Howdy", "bob Howdy", kind=kind, on_diverged=on_diverged, match=["to"])
+    job = release(site, "ann Howdy", "bob Howdy", kind=kind, match=["to"])
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["finance done"])
 
@@ -355,12 +354,6 @@ def test_recorded_calls_may_change_their_order(site: Site) -> None:
     job = reworded(site, "bob Hello", "ann Hello")
 
     assert (status(job), site.done) == (COMPLETED, ["finance done"])
-
-
-def test_on_diverged_continue_runs_a_new_call_of_a_function_with_match(site: Site) -> None:
-    job = reworded(site, "eve Hello", "bob Howdy", on_diverged="continue", match=["to"])
-
-    assert (status(job), site.done) == (COMPLETED, ["eve Hello", "finance done"])
 
 
 def test_releases_with_and_without_match_take_turns_on_a_job(site: Site) -> None:

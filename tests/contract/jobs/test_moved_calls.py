@@ -19,7 +19,7 @@ def is_async(request: pytest.FixtureRequest) -> bool:
     return bool(request.param)
 
 
-def onboard(site: Site, is_async: bool, before: list[str], after: list[str], **options: Any) -> Any:
+def onboard(site: Site, is_async: bool, before: list[str], after: list[str]) -> Any:
     """Deploy a handler that sends mails before and after a pause, and return its one job."""
     app = site.deploy()
 
@@ -44,7 +44,7 @@ def onboard(site: Site, is_async: bool, before: list[str], after: list[str], **o
             await mail("ann", text)
 
     mail: Any = app.effect(name="mail", match=["to"])(send_async if is_async else send)
-    handler: Any = app.handler(name="onboard", **options)(handle_async if is_async else handle)
+    handler: Any = app.handler(name="onboard")(handle_async if is_async else handle)
     return handler.submit(id="a")
 
 
@@ -76,17 +76,15 @@ def test_removed_call_parks_the_job_instead_of_skipping_another(site: Site, is_a
 
 
 @pytest.mark.parametrize(
-    "before, after, on_diverged, sent",
-    [("xy", "a", "park", "aba"), ("baa", "", "park", "aba"), ("", "x", "continue", "ab")],
-    ids=["a varying argument recurs", "swapped", "continue"],
+    "before, after, sent",
+    [("xy", "a", "aba"), ("baa", "", "aba")],
+    ids=["a varying argument recurs", "swapped"],
 )
-def test_other_arguments_do_not_park_the_job(
-    site: Site, is_async: bool, before: str, after: str, on_diverged: str, sent: str
-) -> None:
+def test_other_arguments_do_not_park_the_job(site: Site, is_async: bool, before: str, after: str, sent: str) -> None:
     onboard(site, is_async, ["a", "b"], [])
     site.recover()
 
-    job = onboard(site, is_async, list(before), list(after), on_diverged=on_diverged)
+    job = onboard(site, is_async, list(before), list(after))
     site.run()
 
     assert (status(job), site.done) == (COMPLETED, list(sent))

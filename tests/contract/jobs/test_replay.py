@@ -14,12 +14,12 @@ from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
 
 
-def choosing(site: Site, *choices: str, **options: Any) -> Any:
+def choosing(site: Site, *choices: str) -> Any:
     """Submit a job that ships, refunds or does neither, by a new choice in each execution, and then sleeps."""
     choose = Stub(*choices)
     effects = {"ship": site.effect("ship"), "refund": site.effect("refund"), "nothing": lambda: None}
 
-    @site.app.handler(**options)
+    @site.app.handler
     def fulfil(order: int) -> None:
         effects[choose()]()
         site.app.sleep("survey", 60)
@@ -63,6 +63,7 @@ def test_accepted_change_lets_the_job_go_on_and_checks_it_from_there(site: Site)
     site.admin.retry("fulfil", "a", accept_changes=True, **BY)
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["ship", "refund"])
+    assert site.logger.only("effect_not_replayed").values["key"].startswith('["fulfil",1,"a","ship",')
 
 
 def test_accepting_changes_has_no_effect_on_a_job_that_is_parked_for_another_reason(site: Site, app: App) -> None:
@@ -74,14 +75,6 @@ def test_accepting_changes_has_no_effect_on_a_job_that_is_parked_for_another_rea
     site.run()
 
     assert (status(job), site.done) == (DIVERGED, ["ship"])
-
-
-def test_handler_may_turn_the_check_into_a_warning(site: Site) -> None:
-    job = choosing(site, "ship", "refund", on_diverged="continue")
-    site.run()
-
-    assert (status(job), site.done) == (COMPLETED, ["ship", "refund"])
-    assert site.logger.only("effect_not_replayed").values["key"].startswith('["fulfil",1,"a","ship",')
 
 
 def test_fix_does_not_ship_an_order_that_was_refunded(site: Site) -> None:
@@ -496,21 +489,6 @@ def test_sleeps_that_were_renamed_once_start_again(site: Site, app: App) -> None
     job = fulfil.submit(1, id="a")
     site.run()
     assert status(job) == COMPLETED
-
-
-def test_job_that_completes_without_an_earlier_effect_logs_it(site: Site, app: App) -> None:
-    charge, is_first = site.effect("charge"), Stub(True, False)
-
-    @app.handler(on_diverged="continue")
-    def fulfil(order: int) -> None:
-        if is_first():
-            charge()
-        app.sleep("nap", 60)
-
-    fulfil.submit(1, id="a")
-    site.run()
-
-    assert site.logger.only("effect_not_replayed").values["op_id"] == "a"
 
 
 def test_replay_may_not_leave_out_an_effect_whose_outcome_is_unknown(site: Site, app: App) -> None:

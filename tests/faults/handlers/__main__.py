@@ -17,7 +17,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0, help="determines the programs, but not their timing")
     parser.add_argument("--batch", type=int, default=50, help="the programs that share a process")
     parser.add_argument("--processes", type=int, default=4, help="the batches that run at once")
-    parser.add_argument("--no-check", action="store_true", help='declare the handlers with on_diverged="continue"')
+    parser.add_argument("--no-check", action="store_true", help="disable the check of a replay's path")
     options = parser.parse_args()
 
     def run(first: int) -> list[Result]:

@@ -20,6 +20,8 @@ from typing import Any, Final, Literal
 import msgspec
 
 from journal import App, EffectFailedError, EffectUncertainError, NotPerformed, Retry
+from journal._core.jobs.running.branches import Replay
+from journal._core.jobs.running.history import History
 from tests.faults.handlers import branches, invariants
 from tests.faults.handlers.programs import Program, generate
 
@@ -29,6 +31,17 @@ STALL_SECONDS: Final = 3
 """The app's `wait_timeout`, for which a new effect waits for the branches that may reach a recorded one."""
 RETRY: Final = Retry(attempts=20, initial=0.02, maximum=0.2)
 REFUSALS: Final = {"refused-once": 1, "refused-twice": 2}
+
+
+def _disable_path_check() -> None:
+    """Let replays in this process leave out recorded effects, to show that the invariants would notice that."""
+    prepare = History.prepare
+
+    def prepare_without_required_calls(history: History, replay: Replay) -> None:
+        prepare(history, replay)
+        replay.required.clear()
+
+    History.prepare = prepare_without_required_calls  # type: ignore[assignment]  # The library has no such option.
 
 
 class Batch(msgspec.Struct, frozen=True):
@@ -152,13 +165,14 @@ class Service:
         def child(origin: tuple[str, str]) -> None:
             self._functions["send"](*origin, 0, "none")
 
-        on_diverged: Any = "park" if batch.checks_path else "continue"
+        if not batch.checks_path:
+            _disable_path_check()
 
-        @app.handler(retry=RETRY, on_diverged=on_diverged)
+        @app.handler(retry=RETRY)
         def plain_program(job: str) -> None:
             self._load(job)()
 
-        @app.handler(retry=RETRY, on_diverged=on_diverged)
+        @app.handler(retry=RETRY)
         async def async_program(job: str) -> None:
             await self._load(job)()
 

@@ -1,8 +1,10 @@
 """Journals in which version 0.7 has used an option that no longer exists."""
 
+import contextlib
 import re
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -91,3 +93,50 @@ def test_backup_with_a_passed_effect_is_restored_through_version_0_7(
         j.confirm_restored()
         assert j.recover(j.cursor("orders"), intents=unused()).stopped is None
         assert [(effect.key, effect.phase) for effect in j.effects()] == [("a", "uncertain")]
+
+
+DIVERGING_PROGRAM = """
+import journal
+from journal.testing import ManualClock
+
+done = []
+app = journal.App(location, clock=ManualClock())
+
+def declare(name):
+    return app.effect(name=name, idempotent=True)(lambda: done.append(name))
+
+ship, refund, mail = map(declare, ["ship", "refund", "mail"])
+
+@app.handler(**options)
+def fulfil(order: int) -> None:
+    if is_in_stock:
+        ship()
+    app.wait_for("packed")
+    if not is_in_stock:
+        refund()
+    app.wait_for("closed")
+    mail()
+"""
+
+
+def test_job_that_needed_on_diverged_parks_until_its_change_is_accepted(
+    old_version: OtherVersion, location: str
+) -> None:
+    old_version.run("options, is_in_stock = {'on_diverged': 'continue'}, True")
+    old_version.run(DIVERGING_PROGRAM)
+    old_version.run("job = fulfil.submit(1, id='a'); app.recover()")
+    old_version.run("is_in_stock = False; job.deliver('packed'); app.recover(); app.close()")
+    assert old_version.evaluate("done") == ["ship", "refund"]
+    migrate(location)
+
+    program: dict[str, Any] = {"location": location, "options": {}, "is_in_stock": False}
+    exec(DIVERGING_PROGRAM, program)
+    with contextlib.closing(program["app"]) as app:
+        job = program["fulfil"].job("a")
+        job.deliver("closed")
+        app.recover()
+        assert (job.info().status, job.info().reason, program["done"]) == ("parked", "diverged", [])
+
+        job.retry(accept_changes=True)
+        app.recover()
+        assert (job.info().status, program["done"]) == ("completed", ["mail"])
