@@ -17,12 +17,14 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 SAMPLES_PER_ROUND = 12
 
 
-def print_table(options: measure.Options, checkout: Path, new_location: Callable[[ExitStack], str]) -> None:
+def print_table(
+    options: measure.Options, checkout: Path, new_location: Callable[[ExitStack], str], workloads: sampler.Workloads
+) -> None:
     """Compare this checkout with another, in one kind of store."""
     samples = 2 if options.quick else SAMPLES_PER_ROUND
     rows = []
     with _started(checkout.resolve()) as old, _started(CHECKOUT) as new:
-        for label, (_, target) in sampler.WORKLOADS.items():
+        for label, (_, target) in workloads.items():
             with ExitStack() as stack:
                 cases = {each: stack.enter_context(_sampling(each, label, new_location(stack))) for each in (old, new)}
                 measure.in_rounds(cases, 2)  # Warm up.

@@ -11,17 +11,24 @@ import sys
 import time
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
-from functools import partial
+from dataclasses import dataclass, field
+from decimal import Decimal
+from functools import partial, reduce
 from typing import Any
+
+import msgspec
 
 import journal
 from journal.testing import ManualClock
 
 Samples = Generator[float, None, None]
+Workloads = dict[str, tuple[Callable[[str], Samples], float]]
+"""The function of each row, and the highest ratio to the baseline that meets its target."""
 EVENT = {"type": "deposited", "cents": 100, "reference": "payment-100"}
 COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
 CALLS = 20
 JOBS = 5
+REBUILD_EVENTS = 400
 
 
 def _cpu_seconds(call: Callable[[Any], object], arguments: Iterable[object], expected: object) -> float:
@@ -67,6 +74,38 @@ def _load_uncached(location: str) -> Samples:
             j.load("empty")  # Connect before the time starts.
             for start in range(0, len(streams), CALLS):
                 yield _cpu_seconds(partial(_state, j), streams[start : start + CALLS], 10)
+
+
+class _Account(msgspec.Struct):
+    balance: Decimal = Decimal(0)
+    reference: str = ""
+
+
+@dataclass
+class _Seen:
+    numbers: set[int] = field(default_factory=set)
+
+
+def _deposit(account: _Account, event: Any) -> _Account:
+    return _Account(account.balance + event["cents"], event["reference"])
+
+
+def _see(seen: _Seen, event: Any) -> _Seen:
+    seen.numbers.add(event["cents"] % 50)
+    return seen
+
+
+def _rebuild(initial: Any, apply: Any, state_type: Any, location: str) -> Samples:
+    """Load a stream that has no snapshot, each time with a new handle."""
+    events = [EVENT | {"cents": number, "reference": f"payment-{number}"} for number in range(REBUILD_EVENTS)]
+    with journal.open(location) as j:
+        j.append_all("stream", [(str(number), event) for number, event in enumerate(events)])
+        j.append_all("warm-up", _events(10))
+    expected = reduce(apply, events, initial())
+    while True:
+        with journal.open(location, state=journal.Reducer(initial, apply, state_type)) as j:
+            j.load("warm-up")
+            yield _cpu_seconds(partial(_state, j), ["stream"], expected) / REBUILD_EVENTS
 
 
 def _read(location: str) -> Samples:
@@ -122,7 +161,7 @@ def _job(location: str, *, sleeps: bool) -> Samples:
             yield _cpu_seconds(run, [batch], JOBS) / JOBS
 
 
-WORKLOADS: dict[str, tuple[Callable[[str], Samples], float]] = {
+CALLS_COMPARED: Workloads = {
     "`append`": (_append, 1.05),
     "`load`, cached": (_load_cached, 1.05),
     "`load` of 10 events, not cached": (_load_uncached, 1.05),
@@ -131,7 +170,16 @@ WORKLOADS: dict[str, tuple[Callable[[str], Samples], float]] = {
     "A job with a step and two effects": (partial(_job, sleeps=False), 1.15),
     "The same with a short sleep": (partial(_job, sleeps=True), 1.15),
 }
-"""The function of each row, and the highest ratio to the baseline that meets its target."""
+STATES_COMPARED: Workloads = {
+    f"`load` of a list that grows to {REBUILD_EVENTS} items, for each event": (
+        partial(_rebuild, list, lambda items, event: [*items, event], list[Any]),
+        0.35,
+    ),
+    "The same for a counter": (partial(_rebuild, int, COUNT.apply, int), 1.0),
+    "The same for a struct with a `Decimal`": (partial(_rebuild, _Account, _deposit, _Account), 1.0),
+    "The same for a dataclass with a set": (partial(_rebuild, _Seen, _see, _Seen), 1.0),
+}
+"""The targets are for version 0.7 as the baseline. A state with a set is still compared after each event."""
 
 
 def main() -> None:
@@ -141,7 +189,7 @@ def main() -> None:
     print(journal.__file__, flush=True)
     for line in sys.stdin:
         label, location = json.loads(line)
-        workload, _ = WORKLOADS[label]
+        workload, _ = (CALLS_COMPARED | STATES_COMPARED)[label]
         with closing(workload(location)) as samples:
             while input() == "sample":
                 print(next(samples), flush=True)

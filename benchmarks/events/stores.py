@@ -32,7 +32,7 @@ def add_item(items: list[Any], event: Any) -> list[Any]:
 
 
 COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int, snapshot_every=SNAPSHOT_EVERY)
-ITEMS = journal.Reducer(initial=list, apply=add_item, type=list[Any], pure=True)
+ITEMS = journal.Reducer(initial=list, apply=add_item, type=list[Any], copy=False)
 COPIED_ITEMS = journal.Reducer(initial=list, apply=add_item, type=list[Any])
 
 

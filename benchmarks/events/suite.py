@@ -14,7 +14,7 @@ import msgspec
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.events import baseline, commands, decoding, delays, gaps, history, million, targets, workloads
+from benchmarks.events import baseline, commands, decoding, delays, gaps, history, million, sampler, targets, workloads
 from benchmarks.events.stores import Store
 from benchmarks.events.systems import open_store
 from benchmarks.events.workloads import SMALL_EVENTS, Round, check
@@ -31,8 +31,8 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("command", "Command on a stream that is not cached", workloads.command),
     ("stream", f"Read a stream of {workloads.STREAM_EVENTS}", workloads.read_stream),
     ("log", f"Read a log of {workloads.LOG_EVENTS:,}", workloads.read_log),
-    ("rebuild-pure", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
-    ("rebuild-copied", "The same without `pure=True`", partial(workloads.rebuild, pure=False)),
+    ("rebuild-uncopied", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
+    ("rebuild-copied", "The same without `copy=False`", partial(workloads.rebuild, copy=True)),
     ("recover", "`recover`, new events", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled events", partial(workloads.recover, settled=True)),
     ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
@@ -88,7 +88,10 @@ class Comparison:
                 part()
         if self.options.baseline and self.options.selects("baseline"):
             self._progress("Baseline")
-            baseline.print_table(self.options, self.options.baseline, self._new_location)
+            baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.CALLS_COMPARED)
+        if self.options.baseline and self.options.selects("states"):
+            self._progress("States")
+            baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.STATES_COMPARED)
         if "million" in self.options.only and self.options.selects("million"):
             self._progress("Million")
             million.print_table(self.options, self._new_location)

@@ -16,7 +16,7 @@ RATIOS = {
     "threads": (2.5, 1.8, 1.7),
     "decide": (1.4, 1.0, 0.9),
     "stream": (3.0, 1.0, 0.95),
-    "rebuild-pure": (1.0, 1.0, 1.0),
+    "rebuild-uncopied": (1.3, 0.9, 0.9),
     "project": (3.0, 1.1, 1.0),
 }
 """The lowest ratio to the faster setting, in each of `SECTIONS`."""

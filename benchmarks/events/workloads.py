@@ -149,7 +149,7 @@ def read_log(store: Store, samples: Sequence[Any]) -> Round:
     return lambda: len(events) * _rate(store, store.read_all, lambda: events)
 
 
-def rebuild(store: Store, samples: Sequence[Any], *, pure: bool = True) -> Round:
+def rebuild(store: Store, samples: Sequence[Any], *, copy: bool = False) -> Round:
     """Compute a state that keeps every event. Each round has a new stream, so no cache or snapshot can help."""
     events, numbers = take(samples, REBUILD_EVENTS), itertools.count()
     warm_up_streams = [f"warm-up-{number}" for number in range(WARM_UP_READS)]
@@ -160,7 +160,7 @@ def rebuild(store: Store, samples: Sequence[Any], *, pure: bool = True) -> Round
         stream = f"stream-{next(numbers)}"
         store.use_reducer(None)
         store.append(stream, events, 0)
-        store.use_reducer(ITEMS if pure else COPIED_ITEMS)
+        store.use_reducer(COPIED_ITEMS if copy else ITEMS)
         for each in warm_up_streams:
             store.rebuild(each)
         started = time.perf_counter()

@@ -18,7 +18,7 @@ from tests.support.threads import BackgroundCall, wait_until
 ROLES = (
     Role("threads", threads=3),
     Role("tasks", threads=2, is_async=True, follows=MAIN_STREAM),
-    Role("uncached", cached_states=1, reducer=msgspec.structs.replace(CHECKSUM, pure=True), follows=MAIN_STREAM),
+    Role("uncached", cached_states=1, reducer=msgspec.structs.replace(CHECKSUM, copy=False), follows=MAIN_STREAM),
     Role("no reducer", threads=2, reducer=None),
 )
 END_SESSIONS = """

@@ -39,6 +39,7 @@ EDITS: dict[str, list[Edit]] = {
         ),
         Edit("consumers.py", 'seen["passed"] = Admin(j).status().passed', ""),
         Edit("events.py", 'seen["passed_effects_run"] = j.recover(0, intents=intents, stream="letters").ran', ""),
+        Edit("consumers.py", "pure=True", "copy=False"),
         Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),
         Edit("service.py", "@app.handler(on=Confirmed | Closed,", "@app.reaction(Confirmed | Closed,"),
     ],
