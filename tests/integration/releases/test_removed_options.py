@@ -70,7 +70,7 @@ with journal.open(location) as j:
                 j.run_effect(key, never)
         settled = j.recover(j.cursor("orders"), intents=never)
         assert (settled.stopped, never.count) == (None, 0)
-        assert j.compact("orders", settled) == settled
+        assert j.compact("orders", settled) == int(settled)
     assert migrate(location) == 8
 
 
