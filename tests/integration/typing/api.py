@@ -190,11 +190,11 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
 
 
 def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
-    @app.reaction(Receipt, ordered_by=lambda event: assert_type(event.data, Receipt).number)
+    @app.reaction(Receipt, ordered_by=lambda event: event.data.number)
     def mail(event: journal.Committed[Receipt]) -> str:
         return assert_type(event.data, Receipt).number
 
-    @app.reaction(Receipt | Voided)
+    @app.reaction(Receipt | Voided, ordered_by=lambda event: event.stream)
     async def count(event: journal.Committed[Receipt | Voided]) -> int:
         return event.sequence
 
@@ -204,6 +204,8 @@ def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
     assert_type(count.job(event).result(), int)
     app.reaction(Receipt, name="either")(count_either)
     app.reaction(Receipt)(void)  # type: ignore[arg-type]  # the function takes another class
+    # mypy accepts the misspelled field, because it then tries the overload for unions.
+    app.reaction(Receipt, ordered_by=lambda event: event.data.numbers)  # pyright: ignore[reportAttributeAccessIssue]
 
 
 def infer_read_models(app: App) -> None:
