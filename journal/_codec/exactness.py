@@ -9,12 +9,14 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import functools
+import marshal
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
 from journal._codec import types as codec_types
+from journal._codec.comparison import MARSHAL_VERSION
 from journal._codec.errors import Path, format_path, key_path, rejected
 
 _PLAIN: Final = codec_types.SCALARS - {bytearray, dt.datetime, dt.time}
@@ -29,7 +31,7 @@ def check_exact(value: Any, copy: Any, path: Path = ()) -> None:
     if cls is not type(copy):
         name = type(copy).__name__
         raise rejected(value, path, f"would read back as {name!r}; convert it to {name!r}")
-    if cls in _PLAIN:
+    if cls in _PLAIN or _have_same_builtins(value, copy):
         return
     if isinstance(value, dict | set | frozenset):
         _check_keys(value, copy, path)
@@ -47,15 +49,17 @@ def check_exact(value: Any, copy: Any, path: Path = ()) -> None:
         _check_attributes(value, copy, path)
 
 
+def _have_same_builtins(value: Any, copy: Any) -> bool:
+    """Return true only if both have the same built-in types throughout. This is a shortcut that stays in C."""
+    try:
+        return marshal.dumps(value, MARSHAL_VERSION) == marshal.dumps(copy, MARSHAL_VERSION)
+    except ValueError:  # any other class
+        return False
+
+
 def _check_keys(value: Any, copy: Any, path: Path) -> None:
     """Check a set or a map. The copy may have another order."""
     is_map = isinstance(value, dict)
-    classes = list(map(type, _contents(value)))
-    if _PLAIN.issuperset(classes) and classes == list(map(type, _contents(copy))):
-        # Sets pair their items by equality, so the same order proves nothing if they mix classes.
-        is_paired = list(value) == list(copy) if is_map else len(set(classes)) <= 1
-        if is_paired:
-            return
     copied_keys = {key: key for key in copy}
     if copied_keys.keys() != set(value):
         kind = "keys" if is_map else "items"
@@ -155,7 +159,3 @@ def _is_mutable(cls: Any) -> bool:
     if hasattr(cls, "__pydantic_fields__"):
         return not cls.model_config.get("frozen")
     return bool(cls.__setattr__.__name__ != "_frozen_setattrs")  # Before version 25.4, attrs has no other sign of it.
-
-
-def _contents(container: Any) -> Iterable[Any]:
-    return chain(container, container.values()) if isinstance(container, dict) else container
