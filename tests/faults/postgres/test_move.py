@@ -283,7 +283,9 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
 @contextlib.contextmanager
 def in_use(location: str) -> Iterator[None]:
     """Keep an effect in flight in another process, which is killed at the end of the block."""
-    script = "import journal, sys; journal.open(sys.argv[1]).effect('in-flight', run=lambda: input('running\\n'))"
+    script = (
+        "import journal, sys; journal.open(sys.argv[1], grace=0).effect('in-flight', run=lambda: input('running\\n'))"
+    )
     with subprocess.Popen(
         [sys.executable, "-c", script, location], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as child:

@@ -169,7 +169,7 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
     shutil.copytree(location, copy)
     providers = Providers(deliveries=deliveries)
     try:
-        with contextlib.closing(journal.open(copy)) as j:
+        with contextlib.closing(journal.open(copy, grace=0)) as j:
             yield from (f"verify: {finding}" for finding in j.verify())
             first, second = (
                 j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="accept") for _ in range(2)
