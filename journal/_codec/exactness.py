@@ -42,7 +42,7 @@ def check_exact(value: Any, copy: Any, path: Path = ()) -> None:
         # JSON keeps only the offset. A zone whose offset can change has none without a date.
         if value.tzinfo is not None and value.tzinfo.utcoffset(None) is None:
             raise rejected(value, path, "would read back without its time zone; convert it to UTC")
-    elif codec_types.model_fields(cls) is not None:
+    elif codec_types.model_fields(value.__class__) is not None:
         copied_fields = codec_types.field_values(copy)
         for name, item in codec_types.field_values(value).items():
             check_exact(item, copied_fields[name], key_path(path, name))
