@@ -78,20 +78,20 @@ def build(path: Path | str, *, has_labels: bool = False, **counts: int) -> None:
             for start in range(REAL_JOBS, count, BATCH):
                 records: list[Any] = []
                 sleepers = []
-                for op in j.append_all("orders", [(f"{order}-{n:07}", order) for n in range(start, count)[:BATCH]]):
+                for op in j.append_all("fulfil", [(f"{order}-{n:07}", order) for n in range(start, count)[:BATCH]]):
                     at = time.time_ns()
                     own = {"op_id": op.op_id, "operation": op.position, "submitted_at": at, "at": at}
                     job = replace(model, **own, previous=0)
                     if has_labels:
                         labels = (("customer", f"cus-{op.sequence // JOBS_PER_CUSTOMER}"), ("shop", "main"))
-                        records.append(LabelRecord("fulfil", "orders", 1, op.op_id, at, 0, labels))
+                        records.append(LabelRecord("fulfil", "fulfil", 1, op.op_id, at, 0, labels))
                         job = replace(job, labels=labels)
                     if timers:  # A job without an earlier record would not look for its timer.
                         records += [replace(timers[0], job=key_of(job)), replace(claim, **own)]
                         sleepers.append(job)
                     else:
                         records.append(job)
-                cursor = encode(CursorRow(records[-1].operation, "orders", time.time_ns()))
+                cursor = encode(CursorRow(records[-1].operation, "fulfil", time.time_ns()))
                 run_steps(write for write in [Write({}, records, [(handler_cursor_key("fulfil"), cursor)])])
                 if sleepers:
                     run_steps(write for write in [_suspension(store, sleepers)])

@@ -24,7 +24,7 @@ class Service:
         self.app = app = App(location, clock=self.clock, concurrency=concurrency, retention=DAY, **options)
         effects = [app.effect(name=name)(lambda _order: os.urandom(12).hex()) for name in ("charge", "mail")]
 
-        @app.handler("orders")
+        @app.handler
         def fulfil(order: dict[str, Any]) -> list[str]:
             if order["sleeps"]:
                 app.sleep("delay", 10_000 * DAY)

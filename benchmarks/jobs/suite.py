@@ -54,7 +54,7 @@ class Service:
 
         effects = [app.effect(name=name)(call) for name in ("charge", "ship", "mail")]
 
-        @app.handler("orders")
+        @app.handler
         def fulfil(order: str) -> float:
             started = time.time()
             if order == "sleep":

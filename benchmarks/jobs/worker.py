@@ -105,7 +105,7 @@ class Journal:
         async def work_async(order: int) -> None:
             work(order)
 
-        self._work = app.handler("orders", name="work")(work_async if job == "async no-op" else work)
+        self._work = app.handler(name="work")(work_async if job == "async no-op" else work)
         app.journal.head()
 
     def submit(self, orders: range) -> None:

@@ -23,9 +23,11 @@ from journal._format.records import (
     VIA_RUN,
     CompactionRecord,
     EffectEntry,
+    HandlerRow,
+    PrivateRecord,
     SnapshotRow,
 )
-from journal._format.tables import BY_LAST_DROPPED, EFFECTS, OPEN, PHASES, shorten
+from journal._format.tables import BY_LAST_DROPPED, EFFECTS, EPOCHS, HANDLERS, OPEN, PHASES, shorten
 from journal._store import (
     PAGE_RECORDS,
     SNAPSHOTS,
@@ -91,6 +93,26 @@ def _is_settled(entry: EffectEntry) -> bool:
     return entry.via is VIA_RESOLVE or entry.phase in (ACCEPTED, CLEARED) or is_permanent
 
 
+def _handlers_without_own_stream(reader: Reader) -> Iterator[str]:
+    """Yield the name of each handler whose stream is public, or is named after another handler."""
+    for row in scan_all(reader, HANDLERS):
+        name = row.key.removeprefix(HANDLERS).decode(errors="replace")
+        try:
+            stream = decode_row(row, HandlerRow).stream
+            (epoch,) = reader.get([EPOCHS + stream.encode()])
+        except CorruptRecordError:
+            continue  # `verify` reports it.
+        is_private = epoch is not None and (isinstance(epoch.record, PrivateRecord) or epoch.record.is_private)
+        is_own = stream in (name, f"on/{name}", f"schedule/{name}")  # as a handler, a reaction or a schedule
+        if not (is_private and is_own):
+            yield format_key(name)
+
+
+_HANDLER_ADVICE: Final = (
+    "Handlers whose stream is public or belongs to another handler. Let the jobs of each one finish, stop its workers, "
+    "and run `journal retire PATH HANDLER --reason TEXT`. Give its successor another name. That has new job IDs, so a "
+    "repeated submission would run again"
+)
 _PASSED_ADVICE: Final = (
     'Effects that on_unresolved="pass" has left undone. Give up each one with '
     "`journal resolve PATH KEY --uncertain --reason TEXT`. Never call `recover` from a cursor before their events, "
@@ -98,6 +120,7 @@ _PASSED_ADVICE: Final = (
 )
 
 _OBSTACLES: Final[list[tuple[Callable[[Reader], Iterable[str]], str]]] = [
+    (_handlers_without_own_stream, _HANDLER_ADVICE),
     (_passed_effects, _PASSED_ADVICE),
 ]
 """For each kind of obstacle, a function that yields printable names, and a text that says what they are and what to do."""

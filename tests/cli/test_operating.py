@@ -15,6 +15,7 @@ from journal import Accepted, App
 from journal.admin import Admin
 from journal.cli.app import app
 from journal.errors import EffectConflictError
+from tests.support.apps import by_order
 from tests.support.cli import LogFile, run, run_json
 from tests.support.mailer import BY, Mailer
 
@@ -133,7 +134,7 @@ def test_job_commands_change_jobs_and_pass_the_audit(mailer: Mailer, command: Co
 
 
 def test_invalid_command_changes_nothing(mailer: Mailer, command: Command) -> None:
-    mailer.app.handler("orders", name="copy")(lambda order: None)
+    mailer.app.handler(name="copy")(by_order).submit(1, id="a")
     mailer.run("a", "mail:bob", "secret:bob", "letter:bob", failure=TimeoutError)
     before = mailer.content()
     for line, message in {

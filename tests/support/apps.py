@@ -57,7 +57,7 @@ class Service:
         def run(order: Any) -> Any:
             return self.finish(function(order))
 
-        declare = self.app.handler("orders", **{"name": "fulfil", "retry": THREE_TRIES, **options})
+        declare = self.app.handler(**{"name": "fulfil", "retry": THREE_TRIES, **options})
         return declare(function if self.is_async else run)
 
     def calling(self, *functions: Any, **options: Any) -> Any:

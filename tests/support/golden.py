@@ -63,7 +63,7 @@ def build_app(directory: Path) -> None:
 
     app.schedule(3600, name="hourly")(lambda at: None)
 
-    @app.handler("orders", ordered_by=lambda order: order, labels=lambda order: {"order": str(order)})
+    @app.handler(ordered_by=lambda order: order, labels=lambda order: {"order": str(order)})
     def fulfil(order: int) -> list[int]:
         return [charge(quote(order)), app.wait_for("approval", timeout=60)]
 
@@ -101,10 +101,10 @@ def retention_rows(directory: Path) -> dict[str, str]:
     """Let two jobs with a shared key expire in a new journal, and return its indexes and its log."""
     app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20, retention=0)
     charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: order)
-    app.handler("orders", name="fulfil")(lambda order: [charge(order)])
+    app.handler(name="fulfil")(lambda order: [charge(order)])
     _open_fixed(app)
     with contextlib.closing(app):
-        app.journal.append_all("orders", [("deleted", 1), ("last", 1)], actor="ann")
+        app.journal.append_all("fulfil", [("deleted", 1), ("last", 1)], actor="ann")
         app.recover()
     return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 

@@ -25,9 +25,9 @@ from journal.testing import ManualClock
 from tests.support.keys import key_in_job
 
 
-def handler_of(app: App, *arguments: Any, **options: Any) -> Any:
+def handler_of(app: App, **options: Any) -> Any:
     """Act like `app.handler` for a lambda, whose operation has no type that mypy could infer."""
-    return app.handler(*arguments, **options)
+    return app.handler(**options)
 
 
 class Collector:

@@ -57,7 +57,7 @@ class Mailer:
             "wait": lambda name, _: app.wait_for(name, timeout=60, default=None),
         }
 
-        @app.handler("orders")
+        @app.handler
         def fulfil(order: dict[str, Any]) -> str:
             for action, subject in (each.split(":") for each in order["actions"]):
                 self.actions[action](subject, order["text"])

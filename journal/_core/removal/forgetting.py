@@ -24,12 +24,10 @@ _Plan = Callable[[Scope, Reader], Decision | Write | None]
 class Forgetting:
     """The `Forgetter` of an app. `forget_after` is in nanoseconds, and `Scope` documents the other arguments."""
 
-    def __init__(
-        self, ctx: Context, forget_after: int, handlers: Container[str], callees: Container[str], *, is_typed: bool
-    ) -> None:
+    def __init__(self, ctx: Context, forget_after: int, handlers: Container[str], callees: Container[str]) -> None:
         self._ctx = ctx
         self._forget_after = forget_after
-        self._new_scope = partial(Scope, ctx, handlers, callees, is_typed)
+        self._new_scope = partial(Scope, ctx, handlers, callees)
 
     def forget_id(self, row: Row[Any], parent: JobRecord | None) -> Steps[bool]:
         """Also forget a finished child early, if `parent` is a new job with the ID of the one that submitted it.

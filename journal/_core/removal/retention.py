@@ -63,12 +63,10 @@ class _Scan(msgspec.Struct):
 class Retention:
     """One worker's passes. `Scope` documents the arguments."""
 
-    def __init__(
-        self, ctx: Context, periods: Periods, handlers: Container[str], callees: Container[str], *, is_typed: bool
-    ) -> None:
+    def __init__(self, ctx: Context, periods: Periods, handlers: Container[str], callees: Container[str]) -> None:
         self._ctx = ctx
         self._periods = periods
-        self._new_scope = partial(Scope, ctx, handlers, callees, is_typed, descendants_max=_DESCENDANTS_MAX)
+        self._new_scope = partial(Scope, ctx, handlers, callees, descendants_max=_DESCENDANTS_MAX)
         self._scans: deque[_Scan] = deque()
         self._size = BATCH_ROWS_MAX
         self._cutoff = -1

@@ -24,7 +24,7 @@ def _apply(opener: SessionOpener, entries: list[OutboxRow]) -> None:
     if first.event is not None:
         handler.job(first.op_id).deliver(first.event, decode_json(first.payload), id=first.event_id)
         return
-    schema = handler._submitter(opener.get()).schema  # noqa: SLF001 - private to users
+    schema = handler._submitter(opener.get()).handler.schema  # noqa: SLF001 - private to users
     items = [(entry.op_id, schema.decode(entry.payload)) for entry in entries]
     if first.not_before:  # Only `submit` takes a delay.
         handler.submit(items[0][1], id=first.op_id, delay=datetime.fromtimestamp(first.not_before / 1e9, UTC))

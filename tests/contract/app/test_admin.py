@@ -64,8 +64,9 @@ def test_attention_lists_low_level_effects_until_they_are_resolved() -> None:
 
 @pytest.mark.parametrize("limit", [1, 4, 50])
 def test_pages_list_each_job_once_newest_first(mailer: Mailer, limit: int) -> None:
-    mailer.app.handler("orders", name="audit")(lambda order: None)
+    audit: Any = mailer.app.handler(name="audit")(lambda order: None)
     for number in range(12):
+        audit.submit(number, id=str(number))
         (mailer.run if number < 8 else mailer.submit)(str(number), *["wait:approval"][: number % 3])
     page = mailer.admin.jobs(limit=limit)
     found = list(page.jobs)
@@ -83,7 +84,7 @@ def test_timeline_has_exactly_the_records_of_the_job(mailer: Mailer) -> None:
     mailer.run("a", "quote:x", "mail:bob", "wait:approval")
     assert mailer.admin.deliver("fulfil", "a", "approval", True, **BY)
     mailer.recover()
-    records = list(mailer.app.journal.log())
+    records = [entry for entry in mailer.app.journal.log() if entry.kind != "private"]
     mailer.run("b", "mail:eve")
     detail = mailer.admin.job("fulfil", "a")
     assert detail.timeline == records
@@ -194,7 +195,7 @@ def test_submitting_to_a_retired_handler_is_refused(mailer: Mailer) -> None:
     assert mailer.submit("a").info().status == "pending"
 
 
-def test_retired_handler_no_longer_blocks_compaction(mailer: Mailer) -> None:
+def test_retired_handler_no_longer_blocks_a_reset(mailer: Mailer) -> None:
     mailer.run("a", "wait:approval")
     with mailer.app.worker(), pytest.raises(ValueError, match="is used by process"):
         mailer.admin.retire("fulfil", **BY)
@@ -202,8 +203,7 @@ def test_retired_handler_no_longer_blocks_compaction(mailer: Mailer) -> None:
     mailer.app.close()
     with contextlib.closing(App(mailer.location)) as app, app.worker():
         assert Admin(app.journal).retire("fulfil", **BY) == 2
-        assert app.journal.compact("orders", app.journal.head())
-        app.journal.reset("orders")
+        assert app.journal.reset("fulfil") == 2
 
 
 def test_resend_after_clear_uses_the_new_arguments(service: Service) -> None:

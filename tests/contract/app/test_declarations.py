@@ -32,9 +32,9 @@ async def look_up() -> None: ...
     "declare,error",
     [
         (lambda app: [app.effect(by_order), app.step(by_order)], ValueError),
-        (lambda app: [app.handler(stream)(by_order) for stream in "ab"], ValueError),
+        (lambda app: [app.handler(by_order), app.handler(by_order)], ValueError),
         (lambda app: app.effect(unstorable), TypeError),
-        (lambda app: app.handler("orders")(unstorable), TypeError),
+        (lambda app: app.handler(unstorable), TypeError),
         (lambda app: app.effect("name"), TypeError),
         (lambda app: app.effect(once_per=lambda other: 1)(by_order), TypeError),
         (lambda app: app.effect(once_per="order")(by_order), TypeError),
@@ -46,9 +46,9 @@ async def look_up() -> None: ...
         (lambda app: app.effect(retry=3)(by_order), TypeError),
         (lambda app: app.effect(permanent=Boom()), TypeError),
         (lambda app: app.effect(on_uncertain="skip"), ValueError),
-        (lambda app: app.handler("orders", start="end"), ValueError),
-        (lambda app: app.handler("orders", name="a", start="now"), ValueError),
-        (lambda app: app.handler("orders")(lambda *, order: None), TypeError),
+        (lambda app: app.reaction(Order, start="end"), ValueError),
+        (lambda app: app.reaction(Order, name="a", start="now"), ValueError),
+        (lambda app: app.handler(lambda *, order: None), TypeError),
         (lambda app: app.jobs(status="done"), ValueError),
         (lambda app: App("unused", concurrency=0), ValueError),
         (lambda app: App("unused", colour=1), TypeError),
@@ -60,12 +60,18 @@ def test_bad_input_is_rejected_without_io(tmp_path: Path, declare: Any, error: t
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.parametrize("argument", ["orders", Order, Order | None])
+def test_handler_refuses_a_stream_or_a_class(app: App, argument: Any) -> None:
+    with pytest.raises(TypeError, match=r"pass name=; to handle events, use @app\.reaction"):
+        app.handler(argument)
+
+
 def test_forward_reference_is_resolved_at_first_use(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
     def fulfil(order: Any) -> Any:
         return order.cents
 
     fulfil.__annotations__["order"] = "Later"
-    handler = app.handler("orders")(fulfil)
+    handler = app.handler(fulfil)
     with pytest.raises(TypeError, match="Later"):
         app.recover()
     monkeypatch.setitem(globals(), "Later", Order)
@@ -87,7 +93,7 @@ def test_types_come_from_annotations_and_callbacks_share_the_thread(app: App) ->
         threads.append(threading.get_ident())
         return orders[current_attempt().attempt - 1]
 
-    @app.handler("orders")
+    @app.handler
     def fulfil(order: Order) -> Order:
         threads.append(threading.get_ident())
         return charge(order, tip=order)
@@ -103,7 +109,7 @@ def test_unreadable_result_is_hidden_from_the_handler(app: App) -> None:
     def charge() -> int:
         return 1
 
-    @app.handler("orders")
+    @app.handler
     def fulfil(order: Any) -> Any:
         with contextlib.suppress(Exception):
             charge()
@@ -123,7 +129,7 @@ def test_decorated_functions_keep_their_signature(app: App, kind: str) -> None:
     async def awaited(order: Order, note: str = "") -> None:
         """Refund an order."""
 
-    decorate: Any = app.handler("orders") if kind == "handler" else getattr(app, kind)
+    decorate: Any = app.handler if kind == "handler" else getattr(app, kind)
     for function in (plain, awaited):
         decorated = decorate(function)
         for read in (inspect.signature, inspect.iscoroutinefunction, inspect.getdoc):
@@ -131,7 +137,7 @@ def test_decorated_functions_keep_their_signature(app: App, kind: str) -> None:
 
 
 def test_override_uses_another_journal_and_clock(app: App) -> None:
-    handler = app.handler("orders")(by_order)
+    handler = app.handler(by_order)
     handler.submit(1, id="a")
     with app.override(":memory:", clock=ManualClock(5)):
         assert handler.submit(2, id="a").info().submitted_at == 5

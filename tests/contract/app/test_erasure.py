@@ -37,7 +37,6 @@ def is_stored(location: Path | str) -> bool:
 
 @pytest.mark.parametrize("how", ["jobs", "stream", "retention"])
 def test_erased_content_leaves_the_store_and_nothing_runs_again(mailer: Mailer, how: str) -> None:
-    mailer.app.handler("orders", name="copy")(lambda order: order)
     mailer.text, admin, j = MARKER, mailer.admin, mailer.app.journal
     job = mailer.run("a", "quote:x", "letter:bob", "wait:approval", failure=ConnectionRefusedError)
     mailer.recover(1, TimeoutError)
@@ -50,9 +49,9 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(mailer: Mailer, 
     for _ in range(2):
         if how == "jobs":
             admin.erase("fulfil", "a", **BY)
-            admin.erase("copy", "b", **BY)
+            admin.erase("fulfil", "b", **BY)
         elif how == "stream":
-            admin.erase_stream("orders", **BY)
+            admin.erase_stream("fulfil", **BY)
         else:
             mailer.recover(DAY)
     j.vacuum()
@@ -62,10 +61,8 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(mailer: Mailer, 
         j.reindex()
     if how != "retention":
         assert admin.job("fulfil", "a").is_erased
-    assert list(j.read("orders")) == []
-    mailer.app.handler("orders", name="new", start="beginning")(lambda order: None)
+    assert list(j.read("fulfil")) == []
     mailer.run("b", "letter:bob", "wait:approval")
-    assert admin.jobs(handler="new").jobs == []
     with pytest.raises(IdentityConflictError):
         mailer.submit("b")
     with pytest.raises(JobNotFoundError if how == "retention" else JobConflictError):
@@ -89,16 +86,14 @@ def test_uncertain_effect_outlives_retention_and_stays_uncertain_after_erasure(m
     assert (mailer.attempts, mailer.admin.status().uncertain) == (["bob"], 1)
 
 
-@pytest.mark.parametrize("obstacle", ["handler", "sharing job", "cursor", "resend"])
+@pytest.mark.parametrize("obstacle", ["sharing job", "cursor", "resend"])
 def test_content_that_is_still_needed_is_not_erased(mailer: Mailer, obstacle: str) -> None:
     mailer.run("a", "mail:bob", failure=TimeoutError)
     error: type[Exception] = JobConflictError
-    if obstacle == "handler":
-        mailer.app.handler("orders", name="new", start="beginning")(lambda order: None)
-    elif obstacle == "sharing job":
+    if obstacle == "sharing job":
         mailer.run("b", "mail:bob", "wait:approval")
     elif obstacle == "cursor":
-        mailer.app.journal.save_cursor("reader", 0)
+        mailer.app.journal.save_cursor("reader", 0, stream="fulfil")
         error = InvalidCompactionError
     else:
         mailer.admin.resolve(("mail", "bob"), NotPerformed("lost"), resend=True, **BY)
@@ -107,7 +102,7 @@ def test_content_that_is_still_needed_is_not_erased(mailer: Mailer, obstacle: st
     with pytest.raises(error):
         mailer.admin.erase("fulfil", "a", **BY)
     with pytest.raises(error):
-        mailer.admin.erase_stream("orders", **BY)
+        mailer.admin.erase_stream("fulfil", **BY)
     assert mailer.content() == before
 
 
@@ -161,7 +156,7 @@ def erase_and_vacuum(mailer: Mailer, handler: str, job_id: str) -> None:
 
 def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_job(mailer: Mailer) -> None:
     mailer.run("a")
-    entries = [OutboxRow("orders", name, "", 0, b"1", "conflict") for name in "ab"]
+    entries = [OutboxRow("fulfil", name, "", 0, b"1", "conflict") for name in "ab"]
     commit(
         mailer.app.journal, rows=[(REFUSED + number.to_bytes(8), encode(entry)) for number, entry in enumerate(entries)]
     )
@@ -200,16 +195,6 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_low_level_effects(mailer
         assert not is_stored(mailer.location)
         j.reset("bob")
         assert j.load("bob").state == ""
-
-
-def test_operation_of_a_stream_with_a_reducer_is_kept() -> None:
-    mailer = Mailer(":memory:", state=LAST)
-    with contextlib.closing(mailer.app):
-        mailer.run("a")
-        detail = mailer.admin.job("fulfil", "a")
-        assert detail.data["text"] == "hello"
-        with pytest.raises(JobConflictError):
-            mailer.admin.erase("fulfil", "a", **BY)
 
 
 @pytest.mark.slow

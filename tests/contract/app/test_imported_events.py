@@ -10,12 +10,9 @@ import pytest
 import journal
 from journal import App, Committed, Intent
 from journal.admin import Admin
-from journal.errors import InvalidOperationError, JobNotFoundError
+from journal.errors import InvalidOperationError
 from journal.testing import ManualClock
-from tests.support.postgres import sql
 from tests.support.threads import TIMEOUT_SECONDS
-
-DAY = 86_400
 
 
 def rows(count: int, size: int = 1) -> list[dict[str, Any]]:
@@ -25,32 +22,24 @@ def rows(count: int, size: int = 1) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("is_added_later", [False, True])
-@pytest.mark.parametrize("ordered_by", [None, len])
 @pytest.mark.parametrize("count, size", [(1, 1), (1, 100_000), pytest.param(2_100, 1, marks=pytest.mark.slow)])
-def test_handler_gets_no_job(path: Path, count: int, size: int, ordered_by: Any, is_added_later: bool) -> None:
+def test_reaction_gets_no_job(path: Path, count: int, size: int, is_added_later: bool) -> None:
     if is_added_later:
         with journal.open(path) as j:
             j.import_events(rows(count, size))
-    with closing(App(path)) as app:
+    with closing(App(path, events=str)) as app:
         seen = []
 
-        @app.handler("signups", name="welcome", start="beginning", ordered_by=ordered_by)
-        def welcome(name: str) -> None:
-            seen.append(name)
+        @app.reaction(str, name="welcome", start="beginning")
+        def welcome(event: Committed[str]) -> None:
+            seen.append(event.data)
 
         app.journal.import_events(rows(count, size))
-        welcome.submit("Ann", id="new")
-        admin = Admin(app.journal)
-
-        assert [each.id for each in app.jobs()] == ["new"]
-        assert admin.status().pending == 1
-        assert sum(each.submitted for each in admin.activity()) == 1
-        with pytest.raises(JobNotFoundError):
-            admin.job("welcome", "0")
-        if str(path).startswith("postgres"):
-            assert sql(str(path), "SELECT id FROM jobs") == [("new",)]
+        app.journal.append("signups", "Ann", op_id="new")
         app.recover()
+
         assert seen == ["Ann"]
+        assert len(list(app.jobs())) == 1
 
 
 def test_private_stream_is_refused(app: App) -> None:
@@ -63,25 +52,6 @@ def test_private_stream_is_refused(app: App) -> None:
 
     caught.match("row 1")
     assert list(app.journal.read("signups")) == []
-
-
-def test_retention_keeps_imported_events_and_compaction_needs_no_worker(path: Path) -> None:
-    clock = ManualClock()
-    with closing(App(path, clock=clock, retention=DAY, forget_after=2 * DAY)) as app:
-
-        @app.handler("signups")
-        def welcome(name: str) -> None:
-            pass
-
-        app.journal.import_events(rows(1))
-        welcome.submit("Ann", id="new")
-        app.recover()
-        clock.advance(3 * DAY)
-        app.recover()
-
-        assert app.journal.import_events(rows(2)) == 1
-        head = app.journal.head()
-        assert app.journal.compact("signups", head) == head
 
 
 @pytest.mark.parametrize("size", [1, 100_000])
@@ -126,11 +96,7 @@ def test_consumer_passes_what_a_read_model_gets(app: App) -> None:
 
 
 @pytest.mark.lmdb
-def test_restored_journal_has_no_job_to_look_up(app: App, tmp_path: Path) -> None:
-    @app.handler("signups")
-    def welcome(name: str) -> None:
-        pass
-
+def test_restored_journal_has_no_effect_to_look_up(app: App, tmp_path: Path) -> None:
     app.journal.import_events(rows(1))
     app.journal.backup(tmp_path / "backup")
 

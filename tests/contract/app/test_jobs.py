@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-import journal
 from journal import EffectUnresolvedError, IdentityConflictError, JobCancelledError, NotPerformed
 from journal.errors import InvalidCompactionError, InvalidOperationError, JobNotFoundError
 from journal.values import JobInfo
@@ -14,19 +13,18 @@ from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub
 
 
-def test_each_handler_gets_one_job_per_operation(service: Service) -> None:
-    charge = service.effect(send := Stub(by_order))
-    first, second = service.calling(charge), service.calling(charge, name="audit")
+def test_handler_gets_one_job_per_id(service: Service) -> None:
+    handler = service.calling(service.effect(send := Stub(by_order)))
     for _ in range(2):
-        first.submit(1, id="a")
+        handler.submit(1, id="a")
     with pytest.raises(IdentityConflictError):
-        first.submit(2, id="a")
-    service.app.journal.append("orders", 2, op_id="b")
-    assert [job.id for job in service.app.jobs(handler=second, status="pending")] == ["a", "b"]
+        handler.submit(2, id="a")
+    service.app.journal.append("fulfil", 2, op_id="b")
+    assert [job.id for job in service.app.jobs(handler=handler, status="pending")] == ["a", "b"]
     with pytest.raises(TimeoutError):
-        service.call(first.job("a"), "result", 0.001)
-    assert (service.recover().completed, service.recover().completed, send.count) == (4, 0, 4)
-    assert [job.result for job in service.app.jobs()] == [1, 1, 2, 2]
+        service.call(handler.job("a"), "result", 0.001)
+    assert (service.recover().completed, service.recover().completed, send.count) == (2, 0, 2)
+    assert [job.result for job in service.app.jobs()] == [1, 2]
 
 
 def test_unknown_job_raises_in_every_method(service: Service) -> None:
@@ -41,33 +39,17 @@ def test_waiting_and_parked_jobs_delay_no_other(deploy: Deploy) -> None:
     handler = service.calling(service.effect(Stub(1, Boom(), NotPerformed(), 4)))
     jobs = [handler.submit(1, id=name) for name in "abcd"]
     recovered = service.recover()
-    assert (recovered.cursor, recovered.completed, recovered.waiting, recovered.parked) == (1, 2, 1, 1)
+    assert (recovered.cursor, recovered.completed, recovered.waiting, recovered.parked) == (2, 2, 1, 1)
     jobs[1].cancel()
     assert service.recover(1).cursor == service.app.journal.head()
 
 
-@pytest.mark.parametrize("start,expected", [("beginning", ["old", "new"]), ("end", ["new"])])
-def test_new_handler_of_a_used_stream_needs_start(deploy: Deploy, path: Any, start: str, expected: list[str]) -> None:
-    service = deploy()
-    service.app.journal.append("orders", 1, op_id="old")
-    service.app.close()
-    with pytest.raises(ValueError, match="start="):
-        service.job(service.nap)
-    journal.open(path).close()  # The failed app does not keep the journal open.
-    for value in (start, "beginning", None):
-        service = deploy()
-        service.calling(service.nap, start=value).submit(1, id="new")
-        assert [job.id for job in service.app.jobs()] == expected
-    with pytest.raises(JobNotFoundError) if start == "end" else contextlib.nullcontext():
-        service.calling(service.nap, name="audit", start=start).job("old").info()
-
-
-def test_handler_cannot_change_its_stream(deploy: Deploy) -> None:
+def test_handler_cannot_become_a_schedule(deploy: Deploy) -> None:
     deploy().job()
     app = deploy().app
     assert app.recover().waiting == 0
-    app.handler("refunds", name="fulfil")(by_order)
-    with pytest.raises(ValueError, match="belongs to stream 'orders'"):
+    app.schedule(60, name="fulfil")(lambda: None)
+    with pytest.raises(ValueError, match="has its jobs in stream 'fulfil'"):
         app.recover()
 
 
@@ -172,7 +154,7 @@ def test_undecodable_operation_parks_a_job_until_fitting_code_returns(deploy: De
     handler = service.handler(strict)
     with pytest.raises(InvalidOperationError):
         handler.submit("text", id="a")
-    service.app.journal.append("orders", "text", op_id="a")
+    service.app.journal.append("fulfil", "text", op_id="a")
     assert (service.recover().parked, service.recover().parked) == (1, 0)
     assert status(handler.job("a")) == ("parked", "invalid-operation")
     service = deploy()
@@ -187,7 +169,7 @@ def test_job_that_keeps_dying_runs_alone_and_is_parked(service: Service) -> None
         company.append(len(list(service.app.jobs(status="running"))) - 1)
         raise Crash
 
-    other = service.app.handler("other")(by_order)
+    other = service.app.handler(by_order)
     job = service.job(die)
     for number in range(6):
         other.submit(1, id=str(number))
@@ -203,24 +185,15 @@ def test_maintenance_keeps_what_an_unfinished_job_needs(service: Service) -> Non
     old, j = handler.submit(1, id="a"), service.app.journal
     for pause in (0, DAY):
         with pytest.raises(InvalidCompactionError, match="unfinished job"):
-            j.compact("orders", 1, past_cursors=["handler:fulfil"])
-        with pytest.raises(InvalidCompactionError, match="unfinished job"):
-            j.reset("orders")
+            j.reset("fulfil")
         assert j.prune_effects(settled_before=service.clock() + 1) == 0
         if not j.path.startswith("postgresql://"):
             j.reindex()
         service.recover(pause)
-    assert (j.prune_effects(settled_before=service.clock()), j.compact("orders", 1), j.reset("orders")) == (2, 1, 2)
+    assert (j.prune_effects(settled_before=service.clock()), j.reset("fulfil")) == (2, 2)
     new = handler.submit(1, id="a")
     service.recover()
     assert (old.info().status, new.info().status, send.count) == ("completed", "waiting", 2)
-
-
-def test_permanent_failure_does_not_block_compaction(service: Service) -> None:
-    job = service.calling(service.effect(Stub(Boom()), permanent=Boom), name="orders").submit(1, id="a")
-    service.recover()
-    job.cancel()
-    assert service.app.journal.compact("orders", 1) == 1
 
 
 def test_every_change_is_a_record_and_a_log_event_without_content(deploy: Deploy) -> None:

@@ -9,15 +9,15 @@ from journal import App
 def test_kept_async_journal_shares_the_handle_and_opens_it_again(app: App) -> None:
     events = app.journal_async
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: str) -> str:
         return order.upper()
 
     async def main() -> None:
         async with events:
-            await events.append("orders", "book", op_id="1")
+            await events.append("fulfil", "book", op_id="1")
         assert "closed" in repr(events)
-        assert [each.data async for each in events.read()] == ["book"]
+        assert [each.data async for each in events.read("fulfil")] == ["book"]
         await app.recover_async()
 
     asyncio.run(main())

@@ -67,7 +67,7 @@ def test_uncertain_job_reports_the_exception_and_advises_to_resolve(service: Ser
 def test_errors_give_the_fix_for_an_app(app: Any) -> None:
     def send(client: smtplib.SMTP) -> None: ...
 
-    handler = app.handler("orders")(app.effect(by_order))
+    handler = app.handler(app.effect(by_order))
     with pytest.raises(TypeError, match=r"App\(\).*exclude="):
         app.effect(send)
     with pytest.raises(RuntimeError, match=r"submit\(\)"):
@@ -86,7 +86,7 @@ def test_new_wait_with_a_negative_duration_records_no_deadline(service: Service)
 
 @pytest.mark.parametrize("method", ["submit", "cancel"])
 def test_finally_does_not_change_other_jobs_during_a_suspension(service: Service, method: str) -> None:
-    other: Any = service.app.handler("rentals", name="rent")(lambda _: service.app.wait_for("end"))
+    other: Any = service.app.handler(name="rent")(lambda _: service.app.wait_for("end"))
 
     async def fulfil(order: Any) -> None:
         try:
@@ -105,7 +105,7 @@ def test_finally_does_not_change_other_jobs_during_a_suspension(service: Service
 
 
 def test_hook_can_submit_after_its_job_failed(service: Service) -> None:
-    alert = service.app.handler("alerts")(by_order)
+    alert = service.app.handler(by_order)
 
     @service.app.around_job
     @contextlib.contextmanager

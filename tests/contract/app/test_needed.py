@@ -52,15 +52,20 @@ def test_duplicate_is_cleared_only_after_it_is_acknowledged(collector: Collector
     assert j.record(key) is None
 
 
-def test_operation_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(collector: Collector) -> None:
-    key, admin, j = collector.duplicate("a"), collector.admin, collector.app.journal
+def test_event_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(app: App) -> None:
+    j, admin = app.journal, Admin(app.journal)
+    key = j.append("orders", {"to": "ann"}, op_id="a").effect_key("mail")
+    leave_open(j, key)
+    admin.resolve(key, NotPerformed("not in the provider's log"), **BY)
+    j.effect(key, run=lambda: "second", reconcile=lambda _: None)
+    report_success_late(j, key, b'"first"')
 
     with pytest.raises(InvalidCompactionError, match="acknowledge"):
-        j.compact("collect", j.head())
-    assert admin.duplicates()[0].effect.data == {"id": "a", "customer": "ann"}
+        j.compact("orders", j.head())
+    assert admin.duplicates()[0].effect.data == {"to": "ann"}
 
     admin.acknowledge(key, **BY)
-    assert j.compact("collect", j.head())
+    assert j.compact("orders", j.head())
 
 
 def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(collector: Collector) -> None:
@@ -90,7 +95,7 @@ def test_retention_keeps_the_operation_of_a_low_level_effect(app: App, clock: Ma
     leave_open(j, key)
     Admin(j).resolve(key, NotPerformed("not in the provider's log"), **BY)
     if is_duplicate:
-        j.recover(limit=1, intents=lambda order: [Intent(order.effect_key("mail"), lambda: "second")])
+        j.effect(key, run=lambda: "second", reconcile=lambda _: None)
         report_success_late(j, key, b'"first"')
 
     fast_forward(app, clock, until=3 * DAY)

@@ -14,6 +14,7 @@ from journal import App, Intent, Reducer
 from journal.admin import Admin
 from journal.errors import InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.testing import ManualClock
+from tests.support import cli
 
 NewApp = Callable[..., App]
 
@@ -137,49 +138,86 @@ def test_recover_passes_trailing_jobs_but_no_unsettled_event(app: App) -> None:
     assert j.recover(intents=lambda _: [Intent("mail", lambda: 1 / 0)]) < first.position
 
 
-def test_stream_with_earlier_operations_stays_public(app: App) -> None:
-    app.journal.append("welcome", "Ann", op_id="1")
-    app.handler(name="welcome", start="end")(welcome)
-    assert app.journal.streams() == ["welcome"]
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_new_handler_cannot_have_the_name_of_a_stream_with_events(new_app: NewApp, path: Path, is_reset: bool) -> None:
+    j = new_app().journal
+    j.append("welcome", "Ann", op_id="1")
+    if is_reset:
+        j.reset("welcome")
+    app = new_app()
+    app.handler(welcome)
+
+    with pytest.raises(ValueError, match="already has events; give the handler another name="):
+        app.recover()
+
+    with journal.open(path) as j:  # The failed app does not keep the journal open.
+        assert (j.streams(), Admin(j).status().handlers) == (["welcome"], [])
+    assert new_app().handler(name="greet")(welcome).submit("Bob", id="1").info().status == "pending"
+
+
+def test_client_without_the_handlers_submits_once_a_worker_has_saved_one(new_app: NewApp) -> None:
+    worker = new_app(**TYPED)
+    worker.handler(welcome)
+    worker.recover()
+
+    client = new_app().journal
+    client.append("welcome", "Ann", op_id="1")
+    assert Admin(client).job("welcome", "1").job.status == "pending"
+
+    worker = new_app(**TYPED)
+    handler = worker.handler(welcome)
+    worker.recover()
+    assert handler.job("1").result() == "Hello, Ann"
 
 
 @pytest.mark.parametrize("is_saved", [False, True])
-def test_stream_that_another_handler_names_stays_public(new_app: NewApp, is_saved: bool) -> None:
-    app = new_app()
-    app.handler("welcome", name="audit")(welcome)
+def test_two_handlers_cannot_share_a_stream(app: App, is_saved: bool) -> None:
+    app.schedule(60, name="report")(ignore)
     if is_saved:
         app.recover()
-        app = new_app()
-    app.handler(welcome).submit("Ann", id="1")
-    assert app.journal.streams() == ["welcome"]
+    app.handler(name="schedule/report")(ignore)
+
+    with pytest.raises(ValueError, match="would share stream 'schedule/report'"):
+        app.recover()
 
 
-@pytest.mark.parametrize("first,second,public", [(None, "welcome", []), ("welcome", None, ["welcome"])])
-def test_first_release_decides(new_app: NewApp, first: str | None, second: str | None, public: list[str]) -> None:
-    app = new_app()
-    app.handler(first)(welcome)
-    app.recover()
-    app = new_app()
-    app.handler(second)(welcome).submit("Ann", id="1")
-    assert app.journal.streams() == public
-
-
-def test_app_with_checks_cannot_name_a_private_stream(new_app: NewApp) -> None:
+def test_handler_that_returns_keeps_its_ids_and_gets_later_submissions(new_app: NewApp) -> None:
     new_app().handler(welcome).submit("Ann", id="1")
-    app = new_app(authorize=lambda actor, operation, state: False)
-    with pytest.raises(ValueError, match="is private"):
-        app.handler("welcome")(welcome).submit("Bob", id="2")
+    j = new_app().journal
+    Admin(j).retire("welcome", actor="operator", reason="unused")
+    j.append("welcome", "Bob", op_id="2")
 
-
-def test_later_handler_shares_the_jobs_of_a_private_stream(new_app: NewApp) -> None:
-    app = new_app(events=Paid)
+    app = new_app()
     app.handler(welcome).submit("Ann", id="1")
-    app.handler("welcome", name="audit", start="beginning")(welcome).submit("Bob", id="2")
-    assert app.recover().completed == 4
-    assert app.journal.streams() == []
+    app.recover()
+
+    assert [(job.id, job.status) for job in app.jobs()] == [("1", "cancelled"), ("2", "completed")]
 
 
-@pytest.mark.parametrize("removal", ["compact", "reset", "erase"])
+def test_schedule_cannot_have_the_name_of_a_retired_handler_with_jobs(new_app: NewApp) -> None:
+    new_app().handler(welcome).submit("Ann", id="1")
+    Admin(new_app().journal).retire("welcome", actor="operator", reason="unused")
+    app = new_app()
+    app.schedule(60, name="welcome")(ignore)
+
+    with pytest.raises(ValueError, match="has left jobs in stream 'welcome'; give the new handler another name="):
+        app.recover()
+
+
+def test_compact_refuses_a_private_stream(app: App, path: Path) -> None:
+    job = app.handler(welcome).submit("Ann", id="1")
+    app.recover()
+    head = app.journal.head()
+
+    with pytest.raises(InvalidCompactionError, match="retention="):
+        app.journal.compact("welcome", head, past_cursors=["handler:welcome"])
+    app.close()
+    assert "retention=" in cli.run("store", "compact", str(path), "welcome", "--through", str(head)).output
+
+    assert (app.journal.head(), job.result()) == (head, "Hello, Ann")
+
+
+@pytest.mark.parametrize("removal", ["reset", "erase"])
 def test_removal_of_jobs_ignores_a_cursor_of_all_streams_and_leaves_it_valid(new_app: NewApp, removal: str) -> None:
     app = new_app(**TYPED)
     handler, j = app.handler(welcome), app.journal
@@ -187,9 +225,7 @@ def test_removal_of_jobs_ignores_a_cursor_of_all_streams_and_leaves_it_valid(new
     j.append("ann", Paid(1), op_id="1")
     handler.submit("Ann", id="1")
     app.recover()
-    if removal == "compact":
-        j.compact("welcome", j.head())
-    elif removal == "reset":
+    if removal == "reset":
         j.reset("welcome")
     else:
         Admin(j).erase_stream("welcome", actor="operator", reason="request")
@@ -203,14 +239,15 @@ def test_cursor_that_names_a_private_stream_protects_it(app: App) -> None:
     app.recover()
     app.journal.save_cursor("export", 0, stream="welcome")
     with pytest.raises(InvalidCompactionError, match="export"):
-        app.journal.compact("welcome", app.journal.head())
+        app.journal.reset("welcome")
 
 
 @pytest.mark.parametrize("options", [{"events": Paid}, TYPED], ids=["type", "hooks"])
 def test_retention_of_a_typed_app_deletes_jobs_but_no_events(new_app: NewApp, options: dict[str, Any]) -> None:
     clock = ManualClock()
     app = new_app(clock=clock, retention=60, **options)
-    app.handler("ann", name="receipt")(ignore).submit(Paid(1), id="1")
+    app.reaction(Paid, name="receipt")(ignore)
+    app.journal.append("ann", Paid(1), op_id="1")
     app.journal.save_cursor("view", app.journal.head())
     app.handler(welcome).submit("Ann", id="1")
     app.recover()

@@ -37,7 +37,7 @@ def find(order):
             raise NotPerformed
     return "found"
 
-@app.handler("orders", retry=Retry(attempts=3))
+@app.handler(retry=Retry(attempts=3))
 def fulfil(order: int) -> None:
     if order < 0:
         os._exit(9)
@@ -76,10 +76,10 @@ def test_killed_workers_neither_repeat_nor_lose_an_effect(app: App, python: Star
         assert b"shop:app" in process.stdout.readline()
         return process
 
-    handler, survivor = app.handler("orders", name="fulfil")(by_order), start_worker()
+    handler, survivor = app.handler(name="fulfil")(by_order), start_worker()
     for first in range(0, 120, 40):
         victim = start_worker()
-        app.journal.append_all("orders", [(str(number), number) for number in range(first, first + 40)])
+        app.journal.append_all("fulfil", [(str(number), number) for number in range(first, first + 40)])
         handler.job(str(first + 10)).result(TIMEOUT_SECONDS)
         victim.kill()
     for number in range(120):
@@ -91,7 +91,7 @@ def test_killed_workers_neither_repeat_nor_lose_an_effect(app: App, python: Star
 
 @pytest.mark.slow
 def test_job_that_kills_its_process_is_parked_and_the_others_finish(app: App, python: Start, tmp_path: Path) -> None:
-    handler = app.handler("orders", name="fulfil")(by_order)
+    handler = app.handler(name="fulfil")(by_order)
     jobs = [handler.submit(number, id=str(number)) for number in (1, -1, 2)]
     exits = [python("-c", "import shop; shop.app.recover()").wait(TIMEOUT_SECONDS) for _ in range(7)]
     assert (exits, charges(tmp_path)) == ([9] * 6 + [0], [1, 2])

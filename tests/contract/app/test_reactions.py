@@ -348,11 +348,11 @@ def test_mistakes_raise_by_the_first_use(new_app: NewApp) -> None:
     with pytest.raises(TypeError, match=r"as in @app.reaction\(Booked\)"):
         new_app().reaction(bare)  # type: ignore[call-overload]  # the mistake
     with pytest.raises(TypeError, match="annotate its argument as Committed"):
-        new_app().reaction(Placed)(bare).job("a").info()
+        new_app().reaction(Placed)(bare).job("a").info()  # type: ignore[arg-type]  # the mistake
     with pytest.raises(TypeError, match="only events create its jobs"):
-        new_app().reaction(Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")  # type: ignore[call-overload]  # the mistake
+        new_app().reaction(Placed, name="pay")(lambda _: None).submit(Placed(1), id="a")  # type: ignore[arg-type]  # the mistake
     new_app().journal.append("on/mail", Paid(), op_id="a")
-    with pytest.raises(ValueError, match="has events or another handler"):
+    with pytest.raises(ValueError, match="already has events"):
         deploy(new_app, start="end")
 
 

@@ -55,7 +55,7 @@ async def start_waiting(app: App, job: Any, count: int) -> list[asyncio.Task[Any
 
 def test_waiters_share_one_poll(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jobs, "find_jobs", find_job := mock.Mock(wraps=jobs.find_jobs))
-    handler = app.handler("orders", name="fulfil")(by_order)
+    handler = app.handler(name="fulfil")(by_order)
     idle, cancelled = (handler.submit(1, id=name) for name in "ab")
 
     async def main() -> None:

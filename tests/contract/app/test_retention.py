@@ -39,10 +39,10 @@ from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.mailer import BY
 from tests.support.rows import commit
 from tests.support.stubs import RecordingLogger
-from tests.support.threads import BackgroundCall, wait_until
+from tests.support.threads import wait_until
 
 MONTH = 30 * DAY
-SUM = journal.Reducer(int, lambda total, order: total + order, int)
+NO_CONTENT = ("pruned", "gap", "private")
 
 
 class Shop:
@@ -74,7 +74,7 @@ class Shop:
         return run
 
     def handler(self, function: Callable[[int], Any] = by_order, name: str = "orders", **options: Any) -> Any:
-        return self.app.handler(options.pop("stream", name), name=name, **options)(function)
+        return self.app.handler(name=name, **options)(function)
 
     def recover(self, *pauses: float) -> None:
         for seconds in pauses or [0]:
@@ -87,20 +87,18 @@ class Shop:
         session = self.app._opener.get()
         registry = session.registry
         assert registry.periods is not None
-        passes = retention.Retention(session.ctx, registry.periods, registry.handlers, registry.callees, is_typed=False)
+        passes = retention.Retention(session.ctx, registry.periods, registry.handlers, registry.callees)
         session.run(passes.run_pass())
 
     def jobs(self) -> list[str]:
         return [job.id for job in self.app.jobs()]
 
     def operations(self) -> list[str]:
-        return [committed.op_id for committed in self.app.journal.read()]
+        return [committed.op_id for committed in self.app.journal.read("orders")]
 
     def kinds(self) -> Counter[str]:
         """Count the records that are left, by kind."""
-        return Counter(
-            e.kind.removeprefix("durability/") for e in self.app.journal.log() if e.kind not in ("pruned", "gap")
-        )
+        return Counter(e.kind.removeprefix("durability/") for e in self.app.journal.log() if e.kind not in NO_CONTENT)
 
 
 OpenShop = Callable[..., Shop]
@@ -188,7 +186,7 @@ def test_all_records_of_expired_jobs_are_deleted(open_shop: OpenShop, path: Any,
 
     shop.recover(MONTH)
     assert shop.kinds() == {"operation": 2, "job": 2}
-    assert len(list(app.journal.log())) <= 9
+    assert len(list(app.journal.log())) <= 11
     assert list(app.journal.verify()) == []
 
 
@@ -200,7 +198,6 @@ def test_expired_id_does_not_run_again(shop: Shop, name: str) -> None:
 
     job = orders.submit(1, id=name)
     j.save_cursor("handler:orders", 0, stream="orders")
-    shop.handler(shop.charge, "new", stream="orders", start="beginning")
     shop.recover()
 
     assert (len(shop.runs), shop.jobs()) == (2, [])
@@ -239,21 +236,6 @@ def test_id_is_never_forgotten_by_default(open_shop: OpenShop) -> None:
     assert len(shop.runs) == 2
 
 
-def test_jobs_of_one_operation_expire_separately(shop: Shop) -> None:
-    quick = shop.handler(shop.charge)
-    slow = shop.handler(lambda _: shop.app.wait_for("go"), "slow", stream="orders")
-    Admin(shop.app.journal).pause("handler", "slow", **BY)
-    submit(quick, "a", "b")
-    shop.recover(0, DAY)
-    assert {job.handler for job in shop.app.jobs()} == {"slow"}
-
-    Admin(shop.app.journal).resume("handler", "slow", **BY)
-    slow.job("a").deliver("go")
-    shop.recover(0, DAY)
-
-    assert (shop.jobs(), shop.operations(), len(shop.runs)) == (["b"], ["b"], 2)
-
-
 def test_jobs_of_a_retired_handler_expire_but_not_those_of_another_app(open_shop: OpenShop) -> None:
     other, shop = open_shop(retention=None, forget_after=None), open_shop()
     submit(other.handler(), "a", "b")
@@ -268,18 +250,17 @@ def test_jobs_of_a_retired_handler_expire_but_not_those_of_another_app(open_shop
     assert shop.kinds() == {**LAST_OPERATION, "pause": 1, "call": 2, "effect": 2}
 
 
-def test_erased_compacted_pruned_and_reset_jobs_expire(shop: Shop) -> None:
+def test_erased_pruned_and_reset_jobs_expire(shop: Shop) -> None:
     orders, j = shop.handler(lambda order: shop.mail(shop.charge(order))), shop.app.journal
-    for number, name in enumerate(("compacted", "erased", "reset")):
+    for number, name in enumerate(("pruned", "erased", "reset")):
         orders.submit(number, id=name)
     shop.recover()
-    j.compact("orders", 1)
     Admin(j).erase("orders", "erased", **BY)
     j.prune_effects(settled_before=shop.clock() + 1)
     j.reset("orders")
 
     shop.recover(DAY)
-    assert shop.kinds() == {"compaction": 2, "reset": 1, "tombstones": 1}
+    assert shop.kinds() == {"compaction": 1, "reset": 1, "tombstones": 1}
     with pytest.raises(EffectPrunedError):
         shop.mail(0)
     shop.recover(MONTH)
@@ -297,7 +278,7 @@ def test_forgotten_ticks_are_not_created_again(open_shop: OpenShop) -> None:
     shop.recover(0, 60, 120, 0, 60)
 
     assert len(ticks) == len(set(ticks)) == 4
-    assert shop.kinds() == {**LAST_OPERATION, "schedule": 1, "private": 1}
+    assert shop.kinds() == {**LAST_OPERATION, "schedule": 1}
 
 
 # Jobs that need other jobs
@@ -531,24 +512,10 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
 # Operations that are still needed
 
 
-def test_events_are_kept_while_a_read_model_covers_their_stream(shop: Shop) -> None:
-    j, seen = shop.app.journal, [0]
-    j.append_all("orders", [(name, 1) for name in "abc"])
-    shop.handler(start="beginning")
-    BackgroundCall(
-        lambda: j.project("view", apply=lambda page: seen.append(page[-1].position), checkpoint=lambda: seen[-1])
-    )
-    j.wait_for_cursor("view", j.head())
-
-    shop.recover(0, MONTH, 0)
-
-    assert (shop.jobs(), shop.operations()) == ([], ["a", "b", "c"])
-
-
 def test_operation_is_kept_until_a_saved_cursor_passes_it(shop: Shop) -> None:
     orders, j = shop.handler(shop.charge), shop.app.journal
     j.save_cursor("other stream", 0, stream="other")
-    j.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().operation_position)
+    j.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().operation_position, stream="orders")
     shop.recover(0, MONTH, 0)
     assert (shop.jobs(), shop.operations()) == ([], ["b", "c"])
     submit(orders, "b")
@@ -561,34 +528,16 @@ def test_operation_is_kept_until_a_saved_cursor_passes_it(shop: Shop) -> None:
     assert (shop.operations(), shop.kinds(), len(shop.runs)) == ([], LAST_OPERATION, 3)
 
 
-@pytest.mark.parametrize("has_reducer", [True, False])
-def test_operation_of_a_reducer_is_kept_until_it_is_compacted(open_shop: OpenShop, has_reducer: bool) -> None:
-    writer = open_shop(state=None if has_reducer else SUM)
-    writer.app.journal.append_all("orders", [(name, 1) for name in "abc"])
-    writer.app.close()
-    shop = open_shop(state=SUM if has_reducer else None)
-    shop.handler(start="beginning")
-    shop.recover(0, MONTH)
-    assert (shop.jobs(), shop.operations()) == ([], ["a", "b", "c"])
-    shop.app.close()
-
-    shop = open_shop(state=SUM)
-    shop.app.journal.compact("orders", 2)
-    shop.recover()
-
-    assert (shop.kinds()["operation"], shop.app.journal.load("orders").state) == (1, 3)
-
-
 def test_operation_with_an_unsettled_low_level_effect_is_kept(shop: Shop) -> None:
     def refuse() -> None:
         raise NotPerformed("refused")
 
-    shop.handler(start="beginning")
+    shop.handler()
     j = shop.app.journal
     opened, _, settled, _ = j.append_all("orders", [(name, 1) for name in ("open", "failed", "settled", "last")])
     leave_open(j, opened.effect_key("mail"))
-    j.recover(opened.position, limit=1, intents=lambda _: [Intent("failed", refuse)])
-    j.recover(settled.position - 1, limit=1, intents=lambda _: [Intent("settled", lambda: 1)])
+    j.recover(opened.position, stream="orders", limit=1, intents=lambda _: [Intent("failed", refuse)])
+    j.recover(settled.position - 1, stream="orders", limit=1, intents=lambda _: [Intent("settled", lambda: 1)])
 
     shop.recover(0, DAY)
 
@@ -600,11 +549,9 @@ def test_operation_with_an_unsettled_low_level_effect_is_kept(shop: Shop) -> Non
 
 def test_stream_with_expired_jobs_can_be_inspected_and_erased(shop: Shop) -> None:
     orders, admin = shop.handler(shop.charge), Admin(shop.app.journal)
-    slow = shop.handler(lambda _: shop.app.wait_for("go"), "slow", stream="orders")
-    submit(orders, "a", "b")
-    slow.job("a").deliver("go")
+    shop.app.journal.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().operation_position, stream="orders")
     shop.recover(0, DAY)
-    slow.job("b").cancel()
+    shop.app.journal.delete_cursor("reader")
     shop.app.journal.save_cursor("handler:orders", 0, stream="orders")
 
     assert [entry.kind for entry in admin.timeline("a")] == ["pruned"]
@@ -788,7 +735,7 @@ def test_job_that_a_worker_has_just_read_does_not_run_after_its_deletion(
     assert (len(fast.runs), slow.runs, slow.jobs()) == (len(ids), [], [])
 
 
-@pytest.mark.parametrize("use", ["watch", "key", "handler"])
+@pytest.mark.parametrize("use", ["watch", "key"])
 def test_job_that_is_needed_just_before_its_deletion_is_kept(
     open_shop: OpenShop, before: Callable[..., None], use: str
 ) -> None:
@@ -802,10 +749,9 @@ def test_job_that_is_needed_just_before_its_deletion_is_kept(
         return [result, other.app.wait_for("go")][0]
 
     def start() -> None:
-        handler = other.handler(follow, "follow", stream="orders" if use == "handler" else "follow", start="beginning")
+        handler = other.handler(follow, "follow")
         submit(handler, "a")
-        if use != "handler":
-            other.recover()
+        other.recover()
 
     before(deletion.Deletion, "finish", start)
     shop.expire(DAY)

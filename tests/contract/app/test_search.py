@@ -47,16 +47,17 @@ def test_search_by_several_labels_needs_all_of_them(app: App) -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 50])
-def test_search_by_prefix_covers_all_handlers_and_streams(app: App, limit: int) -> None:
-    handlers = [handler_of(app, stream, name=name)(lambda _: None) for stream, name in ("sa", "sb", "tc")]
+def test_search_by_prefix_covers_all_handlers(app: App, limit: int) -> None:
+    handlers = [handler_of(app, name=name)(lambda _: None) for name in "abc"]
     long = "in-" + "x" * 600
-    handlers[0].submit_all((name, 0) for name in ("in-2", "in-1", "other", f"{long}1"))
+    for handler in handlers[:2]:
+        handler.submit_all((name, 0) for name in ("in-2", "in-1", "other", f"{long}1"))
     app.recover()
     handlers[2].submit("", id="in-3")
     admin = Admin(app.journal)
 
     assert all_pages(admin, limit, prefix="in-") == [
-        *("a/in-1", "b/in-1", "a/in-2", "b/in-2", f"a/{long}1", f"b/{long}1", "c/in-3")
+        *("a/in-1", "a/in-2", f"a/{long}1", "b/in-1", "b/in-2", f"b/{long}1", "c/in-3")
     ]
     assert all_pages(admin, limit, prefix=long, handler="b") == [f"b/{long}1"]
     assert all_pages(admin, limit, prefix=f"{long}2") == []
@@ -68,8 +69,10 @@ def test_search_by_error_finds_only_unfinished_jobs(app: App, limit: int) -> Non
     def fail(text: str) -> None:
         raise ValueError(text)
 
-    handlers = [app.handler("orders", name=name, retry=Retry(1))(fail) for name in ("aa", "b", "c")]
-    handlers[0].submit_all([("1", "No Route"), ("2", "declined"), ("3", "no route to host")])
+    handlers = [app.handler(name=name, retry=Retry(1))(fail) for name in ("aa", "b", "c")]
+    for job_id, text in [("1", "No Route"), ("2", "declined"), ("3", "no route to host")]:
+        for handler in handlers:
+            handler.submit(text, id=job_id)
     app.recover()
     admin = Admin(app.journal)
     admin.cancel("b", "3", **BY)

@@ -121,7 +121,7 @@ def test_listing_reports_a_corrupt_row(app: App, monkeypatch: pytest.MonkeyPatch
 
 
 def test_live_workers_are_listed(app: App) -> None:
-    app.handler("orders")(by_order)
+    app.handler(by_order)
     admin = Admin(app.journal)
     with app.worker():
         assert [(worker.pid, worker.handlers) for worker in admin.status().workers] == [(os.getpid(), ("by_order",))]
@@ -129,7 +129,7 @@ def test_live_workers_are_listed(app: App) -> None:
 
 
 def test_handler_that_was_never_saved_has_no_jobs(deploy: Deploy) -> None:
-    deploy().app.journal.append("orders", 1, op_id="a")
+    deploy().app.journal.append("fulfil", 1, op_id="a")
     with pytest.raises(JobNotFoundError):
         deploy(readonly=True).calling().job("a").info()
 

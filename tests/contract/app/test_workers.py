@@ -79,7 +79,7 @@ def test_close_in_the_thread_of_recover_raises() -> None:
         with pytest.raises(RuntimeError, match="raise SystemExit"):
             app.close()
 
-    @app.handler("orders")
+    @app.handler
     def fulfil(order: int) -> None:
         shut_down()
 
@@ -111,14 +111,14 @@ def test_hook_that_suppresses_an_interrupt_does_not_complete_the_job(deploy: Dep
 @pytest.mark.lmdb
 def test_handler_keeps_its_backlog_after_its_corrupt_row_is_dropped(deploy: Deploy, path: Path) -> None:
     service = deploy()
-    service.calling(service.effect(Stub()), start="end").submit(1, id="a")
+    service.calling(service.effect(Stub())).submit(1, id="a")
     service = deploy()
-    row = encode(HandlerRow("orders", 0))
+    row = encode(HandlerRow("fulfil", 0))
     data_file(path).write_bytes(data_file(path).read_bytes().replace(row, row.upper()))
     with journal.open(path) as j:
         j.reindex()
 
-    service.calling(service.effect(send := Stub(1)), start="end")
+    service.calling(service.effect(send := Stub(1)))
     assert (service.recover().completed, send.count) == (1, 1)
 
 
@@ -131,7 +131,7 @@ def test_worker_reopens_a_handle_that_was_closed(service: Service) -> None:
 def test_cancelled_recovery_releases_its_jobs(app: App) -> None:
     started = asyncio.Event()
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: int) -> None:
         started.set()
         for number in itertools.count():
@@ -150,7 +150,7 @@ def test_cancelled_recovery_releases_its_jobs(app: App) -> None:
 
 
 def test_lifespan_runs_handlers_on_the_application_loop(app: App) -> None:
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: int) -> int:
         await app.wait_for_async("approval")
         return id(asyncio.get_running_loop())
@@ -193,7 +193,7 @@ def test_failing_branch_lets_running_effects_finish(
         await charge()
         await ship()
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: Any) -> Any:
         try:
             if not uses_task_group:
@@ -223,7 +223,7 @@ def test_handler_may_catch_a_failure_from_gather(app: App) -> None:
             raise Boom
         await caught.wait()
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: Any) -> Any:
         with contextlib.suppress(EffectFailedError):
             await asyncio.gather(charge(1), charge(1), charge(2), charge(2))
@@ -250,7 +250,7 @@ def test_call_that_is_overtaken_by_an_equal_call_joins_it(app: App, monkeypatch:
         started.set()
         await has_read.wait()
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: Any) -> None:
         executions.append(order)
         monkeypatch.setattr(AsyncDriver, "_read", read_late)
@@ -273,7 +273,7 @@ def test_unawaited_effect_fails_the_job(app: App, mistake: str) -> None:
         calls.append(charge())
 
     function: Any = (lambda _: calls.append(charge())) if mistake == "plain" else fulfil
-    job = app.handler("orders")(function).submit(1, id="a")
+    job = app.handler(function).submit(1, id="a")
     assert app.recover().completed == 0
     assert "without awaiting" in str(job.info().error)
 
@@ -286,7 +286,7 @@ def test_denied_approval_never_runs_the_effect(app: App, use: str) -> None:
     async def refund() -> None:
         refunds.append(1)
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: Any) -> None:
         approved: Any = app.wait_for_async("approval")
         if use != "unawaited":

@@ -53,7 +53,7 @@ def test_erased_result_raises() -> None:
     app = App(":memory:")
     quote = app.step(name="quote")(lambda: 1)
 
-    @app.handler("orders")
+    @app.handler
     def fulfil(order: int) -> None:
         quote()
 

@@ -279,8 +279,6 @@ def test_maintenance_keeps_a_job_that_an_unfinished_job_may_read(site: Site, app
     job = parent.submit(1, id="p")
     site.recover()
     with pytest.raises(InvalidCompactionError, match="may still read"):
-        app.journal.compact("child", app.journal.head())
-    with pytest.raises(InvalidCompactionError, match="may still read"):
         app.journal.reset("child")
     with pytest.raises(JobConflictError, match="may still read"):
         site.admin.erase("child", "c", **BY)
@@ -320,16 +318,6 @@ def test_job_is_woken_once_if_two_of_its_sources_are_superseded_together(site: S
     site.recover()
 
     assert status(job) == COMPLETED
-
-
-def test_stream_is_compacted_up_to_the_jobs_that_are_still_needed(site: Site, app: App) -> None:
-    pack = app.handler(name="pack")(lambda _: None)
-    first = pack.submit(1, id="old")
-    app.handler(name="fulfil")(lambda _: pack.submit(2, id="c", delay=60).result()).submit(1, id="a")
-    site.recover()
-    position = first.info().operation_position
-
-    assert app.journal.compact(pack.stream, position) == position
 
 
 def test_parent_may_submit_no_children(site: Site, app: App) -> None:

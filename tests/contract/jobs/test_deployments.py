@@ -229,8 +229,10 @@ def test_check_reports_exceptions_operations_and_handlers(site: Site, app: App) 
     app.handler(name="renamed")(lambda _: None).submit(1, id="r")
     app.handler(name="fulfil")(lambda _: None).submit_all([("bug", 0), ("text", "one"), ("fine", 1)])
 
+    app.journal.append("new_name", "an event", op_id="1")
+
     app = site.deploy()
-    app.handler("renamed", name="new_name")(lambda _: None)
+    app.handler(name="new_name")(lambda _: None)
 
     @app.handler
     async def fulfil(order: int) -> float:

@@ -501,7 +501,7 @@ def test_cleanup_can_use_a_listed_step_and_the_jobs_of_a_listed_handler(shop: Sh
     def read_amount() -> int:
         return 5
 
-    @app.handler("money/out")
+    @app.handler
     def refund(_: int) -> None:
         app.wait_for("go")
 

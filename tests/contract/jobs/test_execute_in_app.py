@@ -70,7 +70,7 @@ def test_command_cannot_submit_a_job(site: Site) -> None:
 def test_retry_raises_if_retention_has_deleted_some_events(site: Site) -> None:
     app = site.deploy(retention=0)
 
-    @app.handler("orders")
+    @app.handler(name="orders")
     def work(number: int) -> None:
         pass
 

@@ -105,15 +105,11 @@ def test_erasure_waits_until_each_job_exists_and_has_finished(site: Site) -> Non
     assert site.done == ["ann@example.org"]
 
 
-def test_erasure_finds_the_copy_of_an_event_that_has_expired(site: Site) -> None:
-    (welcome,) = deploy(site, "welcome", delay=3 * DAY, retention=DAY)
-    site.app.handler("user/1", name="plain")(lambda _: None)
+def test_erasure_finds_the_copy_of_a_compacted_event(site: Site) -> None:
+    (welcome,) = deploy(site, "welcome")
     event = join(site, "ann")
-    site.app.journal.append("user/1", Joined("later"), op_id="again")
     site.recover()
     site.app.journal.compact("user/1", through=event.position)
-    site.recover(2 * DAY)
-    site.recover(DAY)
 
     site.admin.erase_stream("user/1", **BY)
 
@@ -393,17 +389,6 @@ def test_cursor_of_a_handler_cannot_be_moved(site: Site) -> None:
 
     with pytest.raises(ValueError, match="no consumer has the name"):
         site.admin.move_cursor(cursor.name, "end", **BY)
-
-
-def test_erasing_a_job_erases_the_copy_of_its_event(site: Site) -> None:
-    (welcome,) = deploy(site, "welcome")
-    site.app.handler("user/1", name="plain")(lambda _: None)
-    event = join(site, "ann")
-    site.recover()
-
-    site.admin.erase("plain", "join", **BY)
-
-    assert status(welcome.job(event)) == ("completed", "erased")
 
 
 def test_missing_cursor_is_reported_and_not_created_again(site: Site) -> None:

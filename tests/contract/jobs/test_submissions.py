@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from journal import App, IdentityConflictError, Reducer
+from journal import App, IdentityConflictError
 from journal.errors import InvalidOperationError, JobConflictError
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
@@ -52,8 +52,8 @@ def test_bad_delay_is_refused(app: App, delay: Any, error: type[Exception]) -> N
     assert list(app.jobs()) == []
 
 
-def labelled(app: App, name: str = "collect", stream: str | None = None) -> Any:
-    return app.handler(stream, name=name, labels=lambda invoice: invoice)(lambda _: None)
+def labelled(app: App, name: str = "collect") -> Any:
+    return app.handler(name=name, labels=lambda invoice: invoice)(lambda _: None)
 
 
 def ids(app: App, **filters: Any) -> list[str]:
@@ -83,12 +83,12 @@ def test_jobs_are_found_by_label_before_and_after_they_run(site: Site, app: App)
         ids(app, labels={"customer": 7})
 
 
-def test_other_handlers_of_a_stream_get_their_labels_from_a_worker(site: Site, app: App) -> None:
-    collect, _ = labelled(app, stream="invoices"), labelled(app, "audit", "invoices")
-    collect.submit({"customer": "ann"}, id="a")
-    assert [job.handler for job in app.jobs(labels={"customer": "ann"})] == ["collect"]
+def test_job_from_a_client_without_the_handler_gets_its_labels_from_a_worker(site: Site, app: App) -> None:
+    labelled(app)
+    app.journal.append("collect", {"customer": "ann"}, op_id="a")
+    assert ids(app, labels={"customer": "ann"}) == []
     site.recover()
-    assert {job.handler for job in app.jobs(labels={"customer": "ann"})} == {"audit", "collect"}
+    assert ids(app, labels={"customer": "ann"}) == ["a"]
 
 
 def test_more_than_eight_labels_park_the_job(site: Site, app: App) -> None:
@@ -113,15 +113,6 @@ def test_running_job_names_its_worker(site: Site, app: App) -> None:
     job: Any = app.handler(name="work")(lambda _: job.info().worker).submit(1, id="a")
     site.recover()
     assert (job.result(0).rpartition(":")[2].isdecimal(), job.info().worker) == (True, None)
-
-
-def test_labels_and_delays_leave_the_state_of_a_stream_intact(site: Site) -> None:
-    counter = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
-    collect: Any = site.deploy(state=counter).handler("collect", name="collect", labels=dict)(lambda _: None)
-    for batch in range(3):
-        collect.submit_all((f"{batch}-{number}", {"customer": "ann"}) for number in range(45))
-    collect.submit({}, id="last", delay=60)
-    assert site.deploy(state=counter).journal.load("collect").state == 136
 
 
 @pytest.mark.parametrize("option", ["labels", "priority", "ordered_by"])

@@ -89,20 +89,15 @@ def test_retry_before_the_next_reset_is_a_repeat(j: Journal) -> None:
         assert isinstance(j.append("ann", ADDRESS, op_id="signup"), AlreadyCommitted)
 
 
-@pytest.mark.parametrize("stream", [None, "signups"])
-def test_erased_job_is_refused_after_a_reset(path: Path, stream: str | None) -> None:
+def test_erased_job_is_refused_after_a_reset(path: Path) -> None:
     with contextlib.closing(App(path)) as app:
 
-        @app.handler(stream)
+        @app.handler
         def welcome(address: str) -> None: ...
 
         welcome.submit_all([("ann", ADDRESS), ("bob", "kept")])
         app.recover()
         Admin(app.journal).erase("welcome", "ann", **BY)
-        app.close()
-        if stream:
-            with journal.open(path, state=LAST) as j, pytest.raises(StateErasedError):
-                j.load(stream)
         app.journal.reset(welcome.stream)
 
         with pytest.raises(IdentityConflictError):
@@ -153,17 +148,17 @@ def test_id_that_is_erased_during_a_compaction_stays_refused(j: Journal, races: 
 def test_erasing_a_job_does_not_undo_a_concurrent_reset(path: Path, races: Races) -> None:
     with contextlib.closing(App(path)) as app:
 
-        @app.handler("signups")
+        @app.handler
         def welcome(address: str) -> None: ...
 
         welcome.submit(ADDRESS, id="ann")
         app.recover()
-        races.before_commit(app.journal, lambda: app.journal.reset("signups"))
+        races.before_commit(app.journal, lambda: app.journal.reset("welcome"))
 
         with pytest.raises(JobNotFoundError):  # An ID names a job of the current epoch.
             Admin(app.journal).erase("welcome", "ann", **BY)
 
-        assert app.journal.append("signups", "hello", op_id="bob").epoch == 2
+        assert app.journal.append("welcome", "hello", op_id="bob").epoch == 2
 
 
 @pytest.mark.slow
@@ -171,13 +166,13 @@ def test_erasing_a_job_does_not_undo_a_concurrent_reset(path: Path, races: Races
 def test_job_is_not_erased_while_a_copy_of_its_input_waits_in_the_outbox(empty_postgres_journal: str) -> None:
     with contextlib.closing(App(empty_postgres_journal)) as app:
 
-        @app.handler("signups")
+        @app.handler
         def welcome(address: str) -> None: ...
 
         welcome.submit(ADDRESS, id="ann")
         app.recover()
         with connect(empty_postgres_journal) as connection:
-            app.journal.enqueue(connection, "signups", ADDRESS, op_id="ann")
+            app.journal.enqueue(connection, "welcome", ADDRESS, op_id="ann")
 
         with pytest.raises(InvalidCompactionError, match="waits in the outbox"):
             Admin(app.journal).erase("welcome", "ann", **BY)

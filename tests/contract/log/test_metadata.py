@@ -89,14 +89,14 @@ def test_removal_drops_metadata_and_still_recognizes_a_repeat(
 def test_repeat_is_recognized_after_retention(path: Path) -> None:
     clock = ManualClock()
     with contextlib.closing(journal.App(path, clock=clock, retention=60)) as app:
-        app.handler("orders", name="ship")(lambda order: None)
+        app.handler(name="ship")(lambda order: None)
         orders = [("1", 1), ("2", 2)]
-        app.journal.append_all("orders", orders, metadata=METADATA)
+        app.journal.append_all("ship", orders, metadata=METADATA)
         assert app.recover().completed == 2
         clock.advance(86_400)
         app.recover()
 
-        assert [type(each) for each in app.journal.append_all("orders", orders)] == [AlreadyCommitted] * 2
+        assert [type(each) for each in app.journal.append_all("ship", orders)] == [AlreadyCommitted] * 2
         assert list(app.journal.verify()) == []
 
 

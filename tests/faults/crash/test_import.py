@@ -54,10 +54,10 @@ def test_killed_import_is_completed_and_exports_its_input(
     killed = subprocess.run(command, input="\n".join(map(json.dumps, rows)), text=True, check=False)
     assert killed.returncode == -signal.SIGKILL
 
-    with closing(journal.App(location)) as app:
+    with closing(journal.App(location, events=dict)) as app:
 
-        @app.handler("ping", name="reply", start="beginning")
-        def reply(payload: Any) -> None:
+        @app.reaction(dict, name="reply", start="beginning")
+        def reply(event: journal.Committed) -> None:
             pass
 
         j = app.journal

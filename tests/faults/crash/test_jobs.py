@@ -145,7 +145,7 @@ def expire(workspace: Workspace, day: int) -> None:
 
 def submit_and_approve(workspace: Workspace, orders: str, day: int) -> None:
     with Shop(workspace, day=day) as shop:
-        shop.app.journal.append_all("orders", [(order, order) for order in orders])
+        shop.app.journal.append_all("fulfil", [(order, order) for order in orders])
         for job in shop.app.jobs(status="pending"):
             shop.fulfil.job(job.id).deliver("approval", True)
         for _ in range(2):

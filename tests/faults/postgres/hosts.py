@@ -111,7 +111,7 @@ def mail_app(url: str, provider: FileProvider, pause: Callable[[], object] = lam
 
     mail.reconcile(provider.look_up)
 
-    @app.handler("orders")
+    @app.handler
     def notify(name: str) -> list[int]:
         return [mail(f"{name}/1"), mail(f"{name}/2")]
 

@@ -221,10 +221,10 @@ def test_crash_between_the_read_and_the_claim_of_a_worker_runs_no_lost_job(
         return {}
 
     with contextlib.closing(App(cluster.url, concurrency=1)) as app, contextlib.ExitStack() as crash:
-        # The first write of another handle to a private stream would only fetch its epoch.
-        app.handler("work", name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
+        app.handler(name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
         app.recover()
         with open_journal(unflushed_url) as writer:
+            writer.find("work", "lost")  # Otherwise the first write would only fetch the private stream's epoch.
             crash.enter_context(crash_afterwards(cluster))
             with pytest.raises(JournalUnavailableError, match="assertion failed"):
                 writer.append("work", "lost", op_id="lost")

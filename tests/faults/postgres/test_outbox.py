@@ -119,7 +119,7 @@ def send(what: str) -> None:
     with open(provider, "a") as file:
         print(what, name, file=file)
 
-@app.handler("orders")
+@app.handler
 def fulfil(order: int) -> str:
     send("charge")
     if name == "frozen":

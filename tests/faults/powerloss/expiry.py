@@ -17,7 +17,7 @@ def _declare(app: App, on_run: Callable[[str], None]) -> Any:
     """Return a handler whose jobs call an effect of their own, and one with `once_per`."""
     charge = app.effect(name="charge")(lambda name: on_run(name))  # noqa: PLW0108 - the parameter needs a name
     mail = app.effect(name="mail", once_per=lambda name: name)(lambda name: on_run(name))  # noqa: PLW0108 - as above
-    return app.handler("jobs", name="job")(lambda name: [charge(name), mail(name)])
+    return app.handler(name="job")(lambda name: [charge(name), mail(name)])
 
 
 def expire_jobs(directory: Path, emit: Callable[..., None]) -> None:

@@ -59,7 +59,7 @@ class AppProcess(Process):
         step = app.step(name="step", retry=sim.retry, limit=self._limits.get("step"), exclude=["progress"])
         self.functions["step"] = step(self._adapt(self._compute))
         options = {"retry": sim.retry, "limit": self._limits.get("fulfil"), **sim.flow.handler_options()}
-        declare = app.handler("orders", name="fulfil", **options)
+        declare = app.handler(name="fulfil", **options)
         self.handler: Any = declare(self._fulfil_async if self.is_async else self._fulfil)
 
     def _open_once(self) -> journal.Journal:

@@ -23,9 +23,9 @@ def query(order: int) -> int:
         used.append(cursor.db)
         return cursor.execute("SELECT %s", [order]).fetchone()[0]
 
-fulfil = app.handler("orders", name="fulfil")(query)
+fulfil = app.handler(name="fulfil")(query)
 
-@app.handler("async-orders")
+@app.handler
 async def fulfil_async(order: int) -> int:
     return await sync_to_async(query)(order)
 
@@ -188,7 +188,7 @@ from shop.jobs import *
 def submitted(app: App, location: str) -> list[str]:
     with app.override(location):
         app.recover()
-        return [operation.op_id for operation in app.journal.read("orders")]
+        return [operation.op_id for operation in app.journal.read("fulfil")]
 
 
 def test_local_journal_submits_after_the_commit(app: App) -> None:

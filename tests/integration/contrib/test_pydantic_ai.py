@@ -61,7 +61,7 @@ def new_agent(app: App, *tools: Any, model: Any = None, capabilities: Any = (), 
 def submit(app: App, agent: Any, **options: Any) -> Any:
     """Submit a job that runs the agent and is then replayed once."""
 
-    @app.handler("prompts", retry=Retry(attempts=1))
+    @app.handler(retry=Retry(attempts=1))
     async def answer(prompt: str) -> str:
         result = await agent.run(prompt, **options)
         await app.sleep_async("replay", 1)
@@ -169,7 +169,7 @@ def test_request_timeout_stops_a_hanging_model(app: App, clock: ManualClock, cap
 def test_named_runs_replay_in_any_order(app: App, clock: ManualClock) -> None:
     agent, names = new_agent(app, scripted(["first", "second"])), ["a", "b"]
 
-    @app.handler("prompts")
+    @app.handler
     async def answer(prompt: str) -> dict[str, str]:
         outputs = {name: (await agent.run(prompt, run_id=name)).output for name in names}
         names.reverse()
@@ -193,7 +193,7 @@ def test_run_that_cannot_be_replayed_is_rejected(app: App, advice: str) -> None:
         await agent.run(prompt, run_id="a")
 
     function: Any = (lambda prompt: asyncio.run(answer(prompt))) if advice == "async def" else answer
-    job = app.handler("prompts")(function).submit("go", id="1")
+    job = app.handler(function).submit("go", id="1")
     app.recover()
     assert str(job.info().error).startswith("UserError")
     assert advice in str(job.info().error)

@@ -25,7 +25,7 @@ class Engine:
         return JournalDurability(self.app, retry=Retry(attempts=2))
 
     async def run(self, agent: Any, prompt: str) -> Any:
-        @self.app.handler("prompts")
+        @self.app.handler
         async def answer(prompt: str) -> None:
             self.outputs.append((await agent.run(prompt)).output)
             await self.app.sleep_async(f"pause-{self.clock.now}", 1)

@@ -29,11 +29,42 @@ def app(postgres_url: str) -> Iterator[journal.App]:
 
 @pytest.fixture
 def double(app: journal.App) -> Any:
-    @app.handler("orders", labels=lambda order: {"cents": str(order.cents), "note": "é\0"})
+    @app.handler(labels=lambda order: {"cents": str(order.cents), "note": "é\0"})
     def double(order: Order) -> int:
         return 2 * order.cents
 
     return double
+
+
+def test_job_from_a_read_only_app_runs_once_its_handler_is_saved_with_a_reaction(postgres_url: str) -> None:
+    journal.open(postgres_url).close()
+    with contextlib.closing(journal.App(postgres_url, readonly=True)) as client, connect(postgres_url) as connection:
+        client.handler(name="notify")(cents_of).submit(7, id="a", connection=connection)
+
+    with contextlib.closing(journal.App(postgres_url, events=Order)) as worker:
+        notify = worker.handler(name="notify")(cents_of)
+        worker.reaction(Order, name="receipt")(lambda _: None)
+        worker.recover()
+        assert notify.job("a").result(0) == 7
+
+
+def test_job_of_an_unsaved_handler_is_refused_instead_of_becoming_an_event(app: journal.App, postgres_url: str) -> None:
+    j = app.journal
+    with contextlib.closing(journal.App(postgres_url, readonly=True)) as client, connect(postgres_url) as connection:
+        client.handler(name="notify")(cents_of).submit(7, id="a", connection=connection)
+
+    j.drain()
+
+    (entry,) = j.outbox()
+    assert "no worker has saved a handler" in str(entry.reason)
+    notify = app.handler(name="notify")(cents_of)
+    app.journal.retry_refused(entry.id)
+    app.recover()
+    assert notify.job("a").result(0) == 7
+
+
+def cents_of(cents: int) -> int:
+    return cents
 
 
 def with_driver(url: str, driver: str) -> str:
@@ -81,7 +112,7 @@ def test_only_a_committed_async_submission_runs(
             await double.submit_async(Order(1), id="rolled-back", connection=connection)
             await connection.rollback()
             await double.submit_async(Order(2), id="submitted", connection=connection)
-            await j.enqueue(connection, "orders", {"cents": 3}, op_id="enqueued")
+            await j.enqueue(connection, "double", {"cents": 3}, op_id="enqueued")
             await connection.commit()
             assert await j.drain() == 2
             with pytest.raises(TypeError, match="use submit_async"):
@@ -137,7 +168,7 @@ def test_job_exists_from_the_commit_on(double: Any, postgres_url: str) -> None:
 def test_worker_drains_the_outbox(app: journal.App, double: Any, postgres_url: str) -> None:
     with app.worker(), journal.open(postgres_url, readonly=True) as reader:
         with connect(postgres_url) as connection:
-            reader.enqueue(connection, "orders", {"cents": 4}, op_id="a")
+            reader.enqueue(connection, "double", {"cents": 4}, op_id="a")
         assert reader.wait(0, 20) > 0
         assert double.job("a").result(20) == 8
 

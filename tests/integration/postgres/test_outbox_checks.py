@@ -168,15 +168,6 @@ def test_only_the_job_of_a_public_stream_waits_for_the_checks(
         assert job.result() == 4
         assert Admin(app.journal).status().unchecked == 1
 
-        @app.handler("public")
-        def checked(number: int) -> int:
-            return number
-
-        with connect(postgres_server) as connection, connection.transaction():
-            job = checked.submit(-2, id="b", connection=connection)
-        with pytest.raises(TimeoutError, match="validate or authorize"):
-            job.info()
-
 
 def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
     journal.open(postgres_url, authorize=no_debt).close()

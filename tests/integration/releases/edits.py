@@ -40,6 +40,13 @@ EDITS: dict[str, list[Edit]] = {
         Edit("consumers.py", 'seen["passed"] = Admin(j).status().passed', ""),
         Edit("events.py", 'seen["passed_effects_run"] = j.recover(0, intents=intents, stream="letters").ran', ""),
         Edit("consumers.py", "pure=True", "copy=False"),
+        # The handler's successor has new job IDs, so the client must not repeat its request.
+        Edit("jobs.py", '@app.handler("orders")', '@app.handler(name="order_2")'),
+        Edit(
+            "jobs.py",
+            '"mail pending")\n    order.submit(arguments.Line("tea"), id=arguments.UUID(int=1))',
+            '"mail pending")',
+        ),
         Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),
         Edit("service.py", "@app.handler(on=Confirmed | Closed,", "@app.reaction(Confirmed | Closed,"),
     ],

@@ -60,10 +60,29 @@ def expect_no_letter(expected: Expected) -> None:
     expected.report["result"]["compact_passed"] = None  # The event is no longer needed.
 
 
+def retire_order(old_version: OtherVersion, location: str, _work: Path) -> None:
+    """Retire the handler without finishing its job, because a worker would change the fixture's other jobs too."""
+    run_old_command(old_version, "retire", location, "order", "--reason", "upgrade")
+
+
+def expect_no_order(expected: Expected) -> None:
+    job = "order/00000000-0000-0000-0000-000000000001"
+    expected.requests = [each for each in expected.requests if each["what"] != "ship tea for 1.10"]
+    for part in ("before", "after"):
+        del expected.report[part]["jobs"][job]
+    shipment = ("order", 1, job.removeprefix("order/"), "mail", "99da85e69ef64241", 1)
+    del expected.report["after"]["effects"][str(shipment)]
+    expected.report["result"]["still_waiting"].remove(f"{job}: message")
+
+
+RETIRED_ORDER = Settlement("  order\n", retire_order, expect_no_order)
+
 SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
     ("v0.7", "consumers"): [
         Settlement('"transfer 2"', partial(give_up, PASSED_TRANSFER), expect_no_transfer),
     ],
+    ("v0.7", "jobs"): [RETIRED_ORDER],
+    ("v0.7", "migrated"): [RETIRED_ORDER],
     ("v0.7", "events"): [
         Settlement('"passed refused"', partial(give_up, PASSED_LETTER), expect_no_letter),
     ],

@@ -27,6 +27,7 @@ FIXTURES = [
     for release in CHECKSUMS
     for store in STORES
     for directory in sorted((RELEASES / release / store).glob("*/"))
+    if directory.name != "accounts"  # All its handlers have to be retired. See test_public_streams.py.
 ]
 
 

@@ -38,7 +38,7 @@ async def respond(value: Any, is_typed: bool) -> Any:
 @pytest.mark.parametrize("is_typed", [False, True])
 def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
     with contextlib.closing(App(":memory:")) as app:
-        job = app.handler("orders")(pay).submit("visa", id="7")
+        job = app.handler(pay).submit("visa", id="7")
         values = [app.recover(), job.info(), Admin(app.journal).status(), next(app.journal.read())]
     recovered, info, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
     assert (recovered["completed"], info["result"]) == (1, {"card": {"brand": "visa"}})
@@ -47,5 +47,5 @@ def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
 
 def test_result_type_is_still_stored_as_a_struct() -> None:
     with contextlib.closing(App(":memory:")) as app:
-        job = app.handler("orders")(pay).submit("visa", id="7")
+        job = app.handler(pay).submit("visa", id="7")
         assert app.journal.step("status", job.info, returns=JobInfo) == job.info()

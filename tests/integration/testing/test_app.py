@@ -29,7 +29,7 @@ def mail_wrongly_declared_idempotent() -> str:
     return mailer.deliver(current_attempt().key)
 
 
-@app.handler("signups")
+@app.handler
 def welcome(is_correct: bool) -> None:
     if not is_correct:
         mail_wrongly_declared_idempotent()

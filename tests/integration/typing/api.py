@@ -100,7 +100,7 @@ def decorate(app: App) -> None:
     def find_charge(order: int) -> str | None:
         return None
 
-    @app.handler("orders", ordered_by=lambda order: order)
+    @app.handler(ordered_by=lambda order: order)
     def fulfil(order: int) -> Receipt:
         return Receipt(charge_card(order))
 
@@ -123,7 +123,7 @@ async def decorate_async(app: App) -> None:
     async def charge_card(order: int) -> Receipt:
         return Receipt(str(order))
 
-    @app.handler("orders")
+    @app.handler
     async def fulfil(order: int) -> Receipt:
         return assert_type(await charge_card(order), Receipt)
 

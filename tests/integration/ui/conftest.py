@@ -41,12 +41,13 @@ def app(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[App]:
                 raise TimeoutError("no answer")
             return "message-1"
 
-        @app.handler("orders", retry=Retry(attempts=1))
+        @app.handler(retry=Retry(attempts=1))
         def fulfil(order: dict[str, str]) -> str:
             return mail(order["to"])
 
         for name in ("sent", "lost"):
             fulfil.submit({"to": f"{name}@example.org"}, id=name)
         fulfil.submit({}, id="poison")
+        app.journal.append_all("orders", [(name, {"to": f"{name}@example.org"}) for name in ("sent", "lost", "new")])
         app.recover()
         yield app

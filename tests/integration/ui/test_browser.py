@@ -156,7 +156,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
     step = app.step(name=f"step{HOSTILE}")(lambda: HOSTILE)
     other = app.effect(name=f"other{HOSTILE}")(lambda order: HOSTILE)
 
-    @app.handler(HOSTILE, name=HOSTILE, retry=Retry(attempts=1), labels=lambda _: {HOSTILE: HOSTILE})
+    @app.handler(name=HOSTILE, retry=Retry(attempts=1), labels=lambda _: {HOSTILE: HOSTILE})
     def fulfil(order: dict[str, str]) -> str:
         if order["case"] == "parked":
             raise ValueError(HOSTILE)

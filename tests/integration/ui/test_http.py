@@ -87,7 +87,7 @@ def test_pages_work_after_jobs_have_expired() -> None:
 
 
 def test_paging_lists_every_row_once(app: App) -> None:
-    app.journal.append_all("orders", [(f"o-{number}", {"to": f"lost-{number}"}) for number in range(55)])
+    app.journal.append_all("fulfil", [(f"o-{number}", {"to": f"lost-{number}"}) for number in range(55)])
     app.recover()
     with mounted(app) as client:
         for path, count in {"jobs?status=parked": 57, "effects": 56, "effects?all=1": 57}.items():

@@ -50,7 +50,7 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
             await app.sleep_async("returns-period", DAY_SECONDS)
             return invoice
 
-        self.fulfil: Any = app.handler("orders", name="fulfil")(fulfil_async if version == "async" else fulfil)
+        self.fulfil: Any = app.handler(name="fulfil")(fulfil_async if version == "async" else fulfil)
 
     def __exit__(self, *_: object) -> None:
         self.app.close()
