@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from journal import App, EffectFailedError, Intent, NotPerformed
+from journal import App, EffectFailedError, NotPerformed
 from journal._core.effects import late
 from journal._format.records import ACCEPTED, VIA_RUN, EffectEntry
 from journal.admin import Admin
