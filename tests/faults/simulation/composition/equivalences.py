@@ -175,6 +175,7 @@ class PlainPython:
             effect=lambda **_: lambda function: function,
             step=lambda **_: lambda function: function,
             handler=lambda **_: self._handler,
+            reaction=lambda *_, **__: self._handler,
             sleep=lambda *_: None,
             wait_for=lambda *_, **__: "yes",
             wait_all=lambda _, jobs: jobs,
