@@ -146,6 +146,30 @@ def test_successor_cannot_have_the_name_of_an_old_handler_or_stream(app: App, ol
             successor.recover()
 
 
+SKIPPED_VALUE = """
+from journal.admin import Admin
+for start in (None, "end"):
+    app = journal.App(location)
+    app.handler(name="welcome", start=start)(lambda name: None)
+    Admin(app.journal).retire("welcome", actor="ann", reason="unused")
+    app.journal.append("welcome", "Ann", op_id="skipped")
+    app.close()
+"""
+
+
+def test_handler_that_returns_gets_no_job_for_a_value_that_it_had_skipped(
+    old_version: OtherVersion, tmp_path: Path
+) -> None:
+    location = str(tmp_path / "journal")
+    old_version.run(f"location = {location!r}")
+    old_version.run(SKIPPED_VALUE)
+    assert cli.run("store", "migrate", location).exit_code == 0
+
+    with closing(App(location)) as app:
+        app.handler(name="welcome")(lambda _: None)
+        assert (app.recover().completed, list(app.jobs())) == (0, [])
+
+
 class Credited(msgspec.Struct, tag="credited"):
     cents: int
 

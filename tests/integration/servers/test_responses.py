@@ -39,7 +39,7 @@ async def respond(value: Any, is_typed: bool) -> Any:
 def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
     with contextlib.closing(App(":memory:")) as app:
         job = app.handler(pay).submit("visa", id="7")
-        values = [app.recover(), job.info(), Admin(app.journal).status(), next(app.journal.read())]
+        values = [app.recover(), job.info(), Admin(app.journal).status(), next(app.journal.read("pay"))]
     recovered, info, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
     assert (recovered["completed"], info["result"]) == (1, {"card": {"brand": "visa"}})
     assert (status["handlers"][0]["name"], committed["op_id"]) == ("pay", "7")
