@@ -185,7 +185,10 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
     assert_type(next(j.read()).data, Any)
     assert_type(next(j.read(types=Receipt)).data, Receipt)
     assert_type((await anext(a.read(types=Receipt))).data, Receipt)
-    assert_type(next(j.read(types=Receipt | Voided)).data, Any)
+    assert_type(next(j.read(types=Receipt | Voided)).data, Receipt | Voided)
+    assert_type((await anext(a.read(types=Receipt | Voided))).data, Receipt | Voided)
+    assert_type(next(j.read(types=(Receipt, Voided))).data, Any)
+    assert_type(next(j.read(types=None)).data, Any)
     _ = next(j.read(types=Receipt)).data.numbers  # type: ignore[attr-defined]  # misspelled field
 
 
