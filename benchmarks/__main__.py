@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from benchmarks.measure import Options
+from benchmarks.measure import Options, hide_creation_warnings
 
 SUITES = {
     "unit": "unit.suite",
@@ -94,6 +94,7 @@ def main() -> None:
         parser.error("--round-trip must not be negative")
 
     signal.signal(signal.SIGTERM, _exit)
+    hide_creation_warnings()
     print(
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
         f"load average {os.getloadavg()[0]:.1f} at the start. Rounds: {rounds}.",

@@ -1,5 +1,6 @@
 """Timing and reporting, shared by all suites."""
 
+import logging
 import os
 import random
 import re
@@ -137,3 +138,8 @@ def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str
     print(f"\n{caption}\n")
     for row in (header, ["---"] * len(header), *rows):
         print(f"| {' | '.join(row)} |", flush=True)
+
+
+def hide_creation_warnings() -> None:
+    """Drop the warning `journal_created` in this process, because the benchmarks create many journals on purpose."""
+    logging.getLogger("journal").addFilter(lambda record: not record.getMessage().startswith("journal_created"))

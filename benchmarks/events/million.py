@@ -60,7 +60,7 @@ def _measure(location: str, count: int, disk: Path) -> dict[str, str]:
 
 
 def _in_new_process(step: Callable[[], float]) -> str:
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), measure.hide_creation_warnings) as pool:
         process = psutil.Process(pool.submit(os.getpid).result())
         running = pool.submit(step)
         samples = []

@@ -6,6 +6,7 @@ Each workload yields the CPU seconds for one call, event or job, over a sample o
 
 import itertools
 import json
+import logging
 import os
 import sys
 import time
@@ -184,6 +185,7 @@ STATES_COMPARED: Workloads = {
 
 def main() -> None:
     """Read a workload and a location, print a sample for each line `sample`, and start over after any other line."""
+    logging.getLogger("journal").setLevel(logging.ERROR)  # Each new journal would log `journal_created`.
     if sys.platform == "linux":  # The cores of a virtual machine can differ in speed.
         os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])
     print(journal.__file__, flush=True)
