@@ -47,7 +47,8 @@ def _check_position(before: int, reader: Reader) -> None:
     if surviving != before - 1:
         raise InvalidCursorError(before, head, surviving)
     if not 0 <= before <= head + 1:
-        raise InvalidCursorError(before, head)
+        problem = f"before={before} is out of range; use a position from 0 to {head + 1}, which includes all events"
+        raise InvalidCursorError(before, head, problem=problem)
 
 
 def _replay(loader: StateLoader, stream: str, before: int, epoch: Epoch, snapshot: SnapshotRow | None) -> Steps[State]:
