@@ -1,5 +1,6 @@
 """Tests for `append` and `append_all`."""
 
+import inspect
 from collections.abc import Callable
 from dataclasses import make_dataclass
 from typing import Any
@@ -50,8 +51,9 @@ def test_append_returns_committed_fields(j: Journal) -> None:
 def test_pattern_with_the_former_name_of_data_raises_instead_of_skipping_the_event(event: Any) -> None:
     with pytest.raises(TypeError, match=r"use \.data"):
         match event:
-            case object(operation="book"):  # type: ignore[misc]  # the name of version 0.7
+            case object(operation="book"):
                 pass
+    assert dict(inspect.getmembers(event))["data"] == "book"
 
 
 def test_actor_defaults_to_empty(j: Journal) -> None:

@@ -369,7 +369,7 @@ def struct_from_a_dict_with_a_mistyped_default(fee: Fee, _: Sold) -> Any:
 
 class Tally(msgspec.Struct):
     text: str = ""
-    rates: tuple[float, ...] = msgspec.field(default_factory=list)  # type: ignore[assignment]  # the mistake under test
+    rates: tuple[float, ...] = msgspec.field(default_factory=list)  # type: ignore[arg-type]  # the mistake under test
 
 
 @case(Tally, refusal=r"'dict' at \$ would read back as 'Tally'")
