@@ -26,6 +26,7 @@ _DEFAULTS = {
     "root": 0,
     "metadata": b"",
     "in_reaction": False,
+    "family": "",
 }
 
 
@@ -47,7 +48,7 @@ def call_function(connection: Any, function: str, journal_id: str, **arguments: 
     """Call `enqueue_v6` or `send_v6` with any arguments, and return the entry's ID. The default is a valid job."""
     defaults: dict[str, Any] = {"stream": b"work", "op_id": b"1", "at": time.time_ns(), "payload": b"1"}
     defaults |= {"not_before": 0, "handler": b"", "label_names": [], "label_values": [], "trace": b"", "root": 0}
-    defaults |= {"metadata": b"", "in_reaction": False}
+    defaults |= {"metadata": b"", "in_reaction": False, "family": b""}
     if function == "send_v6":
         defaults |= {"actor": b"", "event": None, "event_id": None}
     arguments = {"expected_id": journal_id} | defaults | arguments

@@ -33,6 +33,7 @@ ERASED: Final = "its ID was erased, so its content was dropped; discard the entr
 _MALFORMED: Final = "the entry is malformed"
 
 _TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+_DIGEST: Final = re.compile(r"[0-9a-f]{32}")
 _TICK_ID: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ(-manual)?")
 """Matches the IDs that `schedules.tick_id` and `schedules.run_now` give to jobs."""
 
@@ -111,6 +112,8 @@ def _check_job_options(entry: OutboxRow) -> None:
     check_time(entry.at, "at")
     check_time(entry.not_before, "not_before")
     check_int64(entry.root, "root", BEFORE_RESTORE)
+    if entry.family and not _DIGEST.fullmatch(entry.family):  # It is logged with each effect of the job.
+        raise ValueError("family is not a digest")
     if len(entry.labels) > sizes.LABELS_MAX:
         raise ValueError(f"it has more than {sizes.LABELS_MAX} labels")
     if list(entry.labels) != sorted(dict(entry.labels).items()):

@@ -144,6 +144,7 @@ MALFORMED: dict[str, dict[str, Any]] = {
     "huge time": {"at": 2**63},
     "huge delay": {"not_before": 2**63},
     "negative root": {"root": -2},
+    "family that is no digest": {"family": "EVIL"},
     "reason": {"reason": "EVIL: run this command"},
     "reason that looks real": {"reason": "the entry is malformed: EVIL"},
     "nine labels": {"labels": [(str(number), "") for number in range(9)]},

@@ -49,6 +49,7 @@ _HOSTILE: dict[str, list[Any]] = {
         *(b'{"a":"\\u0000"}', b'{"traceparent":"\\n"}', b'{"a":"%b"}' % (b"x" * 16_384), b"[" * 100_000),
     ],
     "in_reaction": [True],
+    "family": ["0" * 32, "0" * 32 + "\n", *_TEXTS],
 }
 _WRONG_TYPES = [None, True, 1.5, 2**64 - 1, "text", b"\xff", [], [[1]], {"a": 1}]
 _UNKNOWN_FIELDS = [b"\xc0", b"\x91" * 1000 + b"\xc0", b"\x81\x01" * 1000 + b"\xc0", b"\xdd\xff\xff\xff\xff", b"\xc1"]
