@@ -12,8 +12,8 @@ from functools import cache
 from typing import Final, Literal, NamedTuple
 
 Phase = Literal["none", "in_flight", "open", "failed", "accepted", "uncertain"]
-Knowledge = Literal["ended", "within-grace", "owner-silent", "succeeded", "restored"]
-Action = Literal["uncertain", "run", "too-early", "owner-silent", "proof-rejected", "restored"]
+Knowledge = Literal["ended", "within-grace", "owner-silent", "succeeded"]
+Action = Literal["uncertain", "run", "too-early", "owner-silent", "proof-rejected"]
 
 
 class Verdict(StrEnum):
@@ -29,7 +29,7 @@ class Verdict(StrEnum):
     RECONCILE = "reconcile"
     """Look the effect up at the provider, and record the answer."""
     PROBE = "probe"
-    """After a restore, look the effect up at the provider. Record it if found; otherwise raise without running it."""
+    """After a restore, ask the provider whether an attempt happened that the journal has lost."""
     REUSE = "reuse"
     """Return the recorded outcome."""
 
@@ -92,7 +92,6 @@ NEGATIVE_ANSWERS: Final[dict[Knowledge, tuple[Action, Action]]] = {
     "within-grace": ("too-early", "too-early"),
     "owner-silent": ("uncertain", "owner-silent"),
     "succeeded": ("proof-rejected", "proof-rejected"),
-    "restored": ("restored", "restored"),
 }
 """The action to take if `reconcile` does not find an effect.
 

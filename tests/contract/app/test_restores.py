@@ -71,6 +71,30 @@ def test_logged_idempotent_effect_runs_again_only_within_its_window(shop: Shop, 
     assert len(shop.sent) == requests
 
 
+@pytest.mark.parametrize("backup_has", ["nothing", "refusal", "open attempt"])
+def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Shop, backup_has: str) -> None:
+    def recover(run: Callable[[], object]) -> journal.Settled:
+        return shop.j.recover(0, intents=lambda _: [Intent("k", run=run)])
+
+    shop.j.append("orders", Placed(), op_id="1")
+    if backup_has != "nothing":
+        recover(refuse if backup_has == "refusal" else mock.Mock(side_effect=TimeoutError))
+    shop.lose(lambda: recover(shop.send))
+    shop.j.confirm_restored(logs=shop.logs)
+
+    assert recover(shop.send).stopped.reason == "uncertain"
+    assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
+    deny(shop)
+    assert recover(shop.send).ran == 1
+
+
+def test_logged_open_attempt_of_an_intent_that_declares_nothing_is_repeated(shop: Shop) -> None:
+    intents = [Intent("k", run=mock.Mock(side_effect=[TimeoutError, "sent"]))]
+    shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
+    shop.j.confirm_restored(logs=shop.logs)
+    assert shop.j.recover(0, intents=lambda _: intents).ran == 1
+
+
 def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> None:
     app = shop.app
     new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
@@ -112,21 +136,6 @@ def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str,
     shop.j.confirm_restored(logs=shop.logs if has_logs else ())
     app.recover()
     assert (shop.sent, [job.status for job in app.jobs()]) == (["mail"], [status])
-
-
-def test_consumer_holds_a_found_result_until_the_confirmation(shop: Shop) -> None:
-    shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
-    find = mock.Mock(return_value="earlier mail")
-    intents = [Intent("k", run=shop.send, reconcile=find)]
-    j, retry = shop.j, journal.Retry(initial=0.001)
-    consumer = BackgroundCall(lambda: j.consume("mails", intents=lambda _: intents, start="beginning", retry=retry))
-    wait_until(lambda: find.call_count > 1 or j.record("k") is not None)
-    assert j.record("k") is None
-    j.confirm_restored(logs=shop.logs)
-    wait_until(lambda: j.record("k") is not None)
-    assert shop.doubt() == ("found-after-restore", "earlier mail")
-    shop.app.close()
-    consumer.result()
 
 
 def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Shop) -> None:
@@ -356,13 +365,14 @@ def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
     assert (len(shop.sent), find.call_count) == (requests, 2)
 
 
-def test_doubt_before_the_confirmation_does_not_hide_a_logged_success(shop: Shop) -> None:
+def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Shop) -> None:
     def back_up_and_send() -> str:
         shop.j.backup(shop._backup)
         return shop.send()
 
     shop.j.effect("k", run=back_up_and_send)
     shop.restore()
+    shop.j.confirm_restored()
     assert shop.j.effect("k", run=shop.send) == Uncertain()
     shop.j.confirm_restored(logs=shop.logs)
     deny(shop)

@@ -198,10 +198,9 @@ def test_effect_that_was_only_looked_up_after_a_restore_does_not_run_on_another_
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("is_confirmed", [False, True])
 @pytest.mark.parametrize("caller", ["job", "application"])
 def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_can_arrive(
-    site: Site, app: App, tmp_path: Path, caller: str, is_confirmed: bool
+    site: Site, app: App, tmp_path: Path, caller: str
 ) -> None:
     send = Stub(TimeoutError(), "sent")
     charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: send())
@@ -222,8 +221,7 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
-    if is_confirmed:
-        app.journal.confirm_restored()
+    app.journal.confirm_restored()
     for _ in range(2):
         call()
         site.clock.advance(59 / 2)

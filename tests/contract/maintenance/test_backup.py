@@ -234,7 +234,7 @@ def test_new_effect_in_copy_is_held_until_confirmation(
     copy(j, destination)
     restored_journal = open_journal(destination)
 
-    for reconcile in (Stub(None), Stub(NotPerformed("no")), Stub("another call's result"), None):
+    for reconcile in (unused(), None):
         with pytest.raises(EffectUnresolvedError) as caught:
             restored_journal.effect("a", run=unused(), reconcile=reconcile)
         assert (caught.value.reason, phases(restored_journal, "a")) == ("restored", [])
@@ -246,13 +246,13 @@ def test_new_effect_in_copy_is_held_until_confirmation(
 def test_failed_reconcile_in_copy_is_retried(j: Journal, open_journal: Open, destination: Path, copy: Copier) -> None:
     copy(j, destination)
     restored_journal = open_journal(destination)
+    restored_journal.confirm_restored(trust_lookups=True)
 
     with pytest.raises(EffectUnresolvedError) as caught:
         restored_journal.effect("a", run=unused(), reconcile=Stub(Boom("no route")))
 
     assert caught.value.reason == "reconcile-failed"
     assert phases(restored_journal, "a") == []
-    restored_journal.confirm_restored(trust_lookups=True)
     assert restored_journal.effect("a", run=unused(), reconcile=Stub("a!")) == Accepted("a!", "reconcile")
 
 
@@ -264,11 +264,11 @@ def test_effect_that_failed_before_backup_is_reconciled(
     leave_open(j, "b")
     copy(j, destination)
     restored_journal = open_journal(destination)
+    restored_journal.confirm_restored(trust_lookups=True)
 
     with pytest.raises(journal.EffectFailedError):  # This failure is newer than the backup.
         restored_journal.effect("b", run=Stub(NotPerformed("no")), reconcile=Stub(NotPerformed("no")))
     assert accept(restored_journal, "b") == Accepted("proof", "run")
-    restored_journal.confirm_restored(trust_lookups=True)
     assert restored_journal.effect("a", run=unused(), reconcile=Stub("a!")) == Accepted("a!", "reconcile")
 
 
@@ -281,12 +281,13 @@ def test_run_effect_is_rejected_until_the_copy_is_confirmed(
     restored_journal = open_journal(destination)
     head = restored_journal.head()
 
-    with pytest.raises(EffectUnresolvedError) as caught:
-        restored_journal.run_effect("new", unused())
-    assert (caught.value.key, restored_journal.head()) == ("new", head)
-    assert restored_journal.run_effect("known", lambda: 5) == 5
+    for key in ("new", "known"):
+        with pytest.raises(EffectUnresolvedError) as caught:
+            restored_journal.run_effect(key, unused())
+        assert (caught.value.key, caught.value.reason, restored_journal.head()) == (key, "restored", head)
 
     restored_journal.confirm_restored()
+    assert restored_journal.run_effect("known", lambda: 5) == 5
     assert restored_journal.run_effect("new", lambda: 6) == 6
 
 
@@ -312,6 +313,7 @@ def test_copy_does_not_wait_for_owner_in_original_journal(
     blocker.wait_until_entered()
     copy(j, destination)
     restored_journal = open_journal(destination, wait_timeout=60.0)
+    restored_journal.confirm_restored()
 
     assert restored_journal.effect("k", run=unused(), reconcile=Stub("theirs")) == Accepted("theirs", "reconcile")
 
@@ -413,6 +415,7 @@ def test_open_effect_is_not_repeated_within_the_grace_period_after_a_restore(
     clock.advance(1_000 * 10**9)
     j.backup(destination)  # The original may now send it again, and that request may arrive late.
     restored_journal = open_journal(destination)
+    restored_journal.confirm_restored()
 
     with pytest.raises(EffectUnresolvedError) as caught:
         restored_journal.effect("k", **options)

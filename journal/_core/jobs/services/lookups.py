@@ -8,6 +8,7 @@ from functools import partial
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.protocol import running_owner
 from journal._core.jobs.model.reading import first_rows
+from journal._core.log.restores import last_restore
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import CallRecord
@@ -19,8 +20,11 @@ def due_lookups(
 ) -> Steps[list[Row[CallRecord]]]:
     """Return up to `limit` calls of the effects in `names` that a worker should now reconcile or resend.
 
-    Skip effects in flight, and calls whose positions are in `executing`.
+    Skip effects in flight, and calls whose positions are in `executing`. None is due while a restore is unconfirmed.
     """
+    mark = yield from last_restore(ctx)
+    if mark is not None and not mark.confirmed_at:
+        return []
     found: list[Row[CallRecord]] = []
     start, now = b"", ctx.now()
     while len(found) < limit:
