@@ -18,6 +18,7 @@ from journal._core.jobs.model.states import TRANSITIONS
 from journal._core.reports import search
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_choice
+from journal._format.job_index import JOBS, key_of
 from journal._format.records import JobRecord
 from journal._store import Reader, Row
 from journal.values.admin import Applied, JobFilter, Preview
@@ -69,7 +70,15 @@ def apply(
     changed = yield from batches.change_all(
         ctx, jobs, changes[planned.action], through=planned.position, progress=progress
     )
-    return Applied(changed, max(planned.count - changed, 0))
+    held = 0
+    if planned.action == "retry" and accept_changes is True:
+        held = yield Read(partial(_count_still_held, jobs=jobs, through=planned.position), is_long=True)
+    return Applied(changed, max(planned.count - changed - held, 0), held)
+
+
+def _count_still_held(reader: Reader, jobs: list[JobRecord], through: int) -> int:
+    rows = reading.get_all(reader, [JOBS + key_of(job) for job in jobs if job.hold])
+    return sum(row is not None and row.position <= through for row in rows.values())
 
 
 def _unchanged_jobs(reader: Reader, planned: Preview) -> list[JobRecord]:

@@ -45,7 +45,7 @@ def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = com
 def retry(
     accept_changes: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, **author: Any
 ) -> Steps[bool]:
-    """Make a parked job due, and return whether it was parked. An operator is named by `actor` and `note`."""
+    """Make a parked job due, and return whether that has happened. An operator is named by `actor` and `note`."""
     resuming.check_accept_changes(accept_changes)
     change = partial(resuming.retry_write, accept_changes=accept_changes, **author)
     return commit(partial(_decide, change, find, ctx.now()))

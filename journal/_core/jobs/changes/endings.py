@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store as store
+from journal._core.effects import lost_rows
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model import reading, topics
@@ -51,6 +52,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     has_stalled: bool = False
     is_sleeper: bool = False
     divergence: records.Divergence | None = None
+    hold: records.Hold | None = None
     failures: int | None = None
     is_settled: bool = False
     used_values: frozenset[int] = frozenset()
@@ -62,7 +64,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 _STORED_FIELDS: Final = (
     *("reason", "error", "traceback", "result", "due_at", "effect", "wait", "topics", "gather", "awaited_limits"),
     *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence", "yields_for"),
-    "is_sleeper",
+    *("is_sleeper", "hold"),
 )
 """The fields of an `Ending` that are copied to the job's record."""
 FINAL_EVENTS: Final = ("complete", "fail", "cancel")
@@ -175,6 +177,8 @@ def _suspend(
     if topics.has_changed(reader, key, ending.topics, ending.used_values):
         if ending.gather:  # Without topics, a worker checks the other sources of `wait_all` before a replay.
             return [change(row, ending.event, at, **fields | {"topics": ()})]
+        return [change(row, "release", at, deaths=0, awaited_limits=())]
+    if lost_rows.has_any_ended(reader, [topic[1:] for topic in ending.topics if topic.startswith(Topic.HOLD)]):
         return [change(row, "release", at, deaths=0, awaited_limits=())]
     state = read_effect(reader, ending.effect) if ending.effect else None
     is_resolved = state and state.position > row.position and _was_resolved(state.record, ending.reason)

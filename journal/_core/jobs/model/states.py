@@ -77,6 +77,7 @@ _STATUS_FIELDS: Final[dict[str, Any]] = {
     "is_isolated": False,
     "is_sleeper": False,
     "divergence": None,
+    "hold": None,
 }
 """The `JobRecord` fields that apply only to the current status, with the values to which `change` resets them."""
 _NO_POSITION: Final = 1 << 62

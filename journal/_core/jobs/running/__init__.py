@@ -9,6 +9,7 @@
     cancellation chooses the call that raises `Cancelled`
     recording    writes the record of a call; in a job, only while the claim is valid
     blocking     how a call waits; the job is suspended once every branch is blocked
+    holding      after a restore, blocks an effect until the later calls in the old logs have been made again
     short_waits  before that, keeps an effect in its process while a full limit frees slots quickly
     retries      counts attempts, tells how one has failed, and schedules the next
     base_call    what all calls of effects and steps share

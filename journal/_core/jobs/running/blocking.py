@@ -15,6 +15,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import diverge
 from journal._core.requests import Block, LetTasksRun, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
+from journal._format.records import Hold
 from journal._store import Reader
 
 _YIELD_CALLS_MIN: Final = 32
@@ -81,6 +82,9 @@ def _suspend(execution: Execution) -> Suspended:
     waits = sorted(execution.replay.blocked.copy().values(), key=lambda wait: wait.due_at or math.inf)
     if not waits:  # The caller was cancelled.
         return Suspended()
+    for wait in waits:
+        if wait.hold is not None:
+            return _park_held(execution, wait.hold, wait.error, waits)
     shown = next((wait for wait in waits if wait.reason != "sleep"), waits[0])
     limited = [wait for wait in waits if wait.reason == "limit"]
     awaited_limits = {wait.awaited_limits for wait in limited}
@@ -96,6 +100,13 @@ def _suspend(execution: Execution) -> Suspended:
         awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
         limited_since=min((wait.limited_since for wait in limited), default=0),
     )
+
+
+def _park_held(execution: Execution, hold: Hold, error: str, waits: list[Wait]) -> Suspended:
+    """Park a held job. A message or a job that another branch waits for may lead to a logged call, so it wakes it too."""
+    kinds = (Topic.HOLD, Topic.EVENT, Topic.JOB)
+    wanted = dict.fromkeys(topic for wait in waits for topic in wait.topics if topic.startswith(kinds))
+    return execution.park("diverged", RuntimeError(error), hold=hold, effect=hold.key, topics=tuple(wanted))
 
 
 def _yields_for(execution: Execution, waits: list[Wait]) -> int:
@@ -123,6 +134,8 @@ def _poll(execution: Execution, last_head: int) -> Steps[int]:
         if wait.reason in ("limit", "paused"):  # The first in line tries again, and the next follows if that works.
             is_over = wait.topics not in retried
             retried.add(wait.topics)
+        elif wait.hold is not None:  # Another branch can end a hold by reaching a call, which commits nothing.
+            is_over = True
         else:
             is_over = not ready.isdisjoint(wait.topics) or (wait.due_at is not None and wait.due_at <= now)
         if is_over:

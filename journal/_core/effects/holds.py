@@ -1,0 +1,245 @@
+"""Finds the logged calls that hold a call of a job after a restore. `recovery.restores` has the rules.
+
+A held job waits for a few *subjects*, which `lost_rows` defines. The hold cannot end unless one of them does, and the
+commit that ends a subject leaves a notice for the workers. The job then replays, and may be held again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
+from journal._core.effects import ledger, lost, lost_rows
+from journal._format.records import Hold, HoldAnswer, LostRow, RestoredRow
+from journal.errors import Key
+from recovery.restores import Accepting, Candidate, HoldFacts, choose_logged_call, may_be_held, plan_accepting
+
+_NAMED_MAX: Final = 3
+"""How many logged calls the error of a held job names. Its details list them all."""
+
+
+class Finding(NamedTuple):
+    """A call is held. `first_calls` has a few of the logged calls that hold it, and `subjects` can end the hold."""
+
+    hold: Hold
+    first_calls: list[LostRow]
+    subjects: list[bytes]
+
+
+class HoldingCall(NamedTuple):
+    """A logged call that holds another call.
+
+    Attributes:
+        key: Its key, or `None` if the logged text is not a key.
+        is_own: Whether the held job has made it, and not only another job of its family.
+        is_equal: Whether it has the function and the arguments of the held call.
+    """
+
+    row: LostRow
+    key: Key | None
+    is_own: bool
+    is_equal: bool
+
+
+class Answers(NamedTuple):
+    """What an operator's answers would do for a held job now.
+
+    Attributes:
+        calls: The logged calls that hold the job, oldest first. If there are none, any retry only resumes the job.
+        accepting: What `accept_changes=True` does.
+        taken: The call whose key that takes, if any.
+        releases_family: Whether `"as-new"` also ends the hold of the family.
+    """
+
+    calls: list[HoldingCall]
+    accepting: Accepting
+    taken: HoldingCall | None
+    releases_family: bool
+
+
+class Applying(NamedTuple):
+    """The result of an answer. The job stores `answer`, which is `None` if the hold has ended anyway."""
+
+    answer: HoldAnswer | None
+    write: _store.Write
+
+
+def read_hold(
+    reader: _store.Reader, *, hold: Hold, uses: Container[object], answers: Sequence[HoldAnswer], is_lookup: bool
+) -> Finding | None:
+    """Return why the attempt or the lookup of a call is held, or `None` if it may start.
+
+    `hold` describes the call. `uses` has `("effect", encoded_key)` for each effect that the execution has called.
+    """
+    call = _HeldCall(reader, hold)
+    if not call.is_confirmed or not call.is_held():  # This is the usual case, so it reads as little as possible.
+        return None
+    is_answered = any((each.used_key, each.confirmation) == (hold.key, call.confirmation) for each in answers)
+    if is_answered or not may_be_held(call.read_facts(), is_lookup=is_lookup):
+        return None
+    # The job has not left out a call that one of its branches has reached, even if that has yet to start.
+    own_calls = lost_rows.read_group(reader, lost_rows.job_group(hold.job))
+    reached = [row.key for row in own_calls if any(("effect", key) in uses for key in keys_with_text(row.key))]
+    call.hold = replace(hold, reached=tuple(reached), confirmation=call.confirmation)
+    first_calls = list(islice(call.holders(page=_NAMED_MAX), _NAMED_MAX))
+    return Finding(call.hold, first_calls, call.subjects()) if first_calls else None
+
+
+def read_answers(reader: _store.Reader, hold: Hold) -> Answers:
+    """Return the logged calls that hold a parked job now, and what each answer would do."""
+    call = _HeldCall(reader, hold)
+    accepting, taken = call.plan_accepting()
+    if accepting == "resumes":
+        return Answers([], accepting, None, releases_family=False)
+    calls = sorted(map(call.describe, call.holders()), key=lambda each: each.row.position)
+    return Answers(calls, accepting, taken, releases_family=not call.is_family_released)
+
+
+def accept(reader: _store.Reader, hold: Hold) -> Applying | None:
+    """Return the result of `accept_changes=True`, or `None` if the job has to stay parked."""
+    call = _HeldCall(reader, hold)
+    accepting, taken = call.plan_accepting()
+    if accepting == "stays-parked":
+        return None
+    if accepting == "resumes":
+        return Applying(None, _store.Write())
+    if taken is None or taken.key is None:
+        return Applying(HoldAnswer(hold.key, hold.key, call.confirmation), _store.Write())
+    rows = lost_rows.taking(taken.row)
+    if call.own is not None:  # Version 0.7 has held it. Nothing will be recorded under its key, so forget that now.
+        rows += lost_rows.removal(call.own)
+    # The answer lifts no hold. If the logged call is itself followed by others, they hold the job again.
+    return Applying(HoldAnswer(hold.key, encode_key(taken.key)), _store.Write(rows=rows))
+
+
+def run_as_new(reader: _store.Reader, hold: Hold) -> Applying:
+    """Return the result of `accept_changes="as-new"`."""
+    call = _HeldCall(reader, hold)
+    if not call.is_still_held():
+        return Applying(None, _store.Write())
+    rows = lost_rows.releasing(hold.job, hold.family)
+    return Applying(HoldAnswer(hold.key, hold.key, call.confirmation), _store.Write(rows=rows))
+
+
+class _HeldCall:
+    """A call that may be held, and the groups of logged calls that apply to it in one state of the journal."""
+
+    def __init__(self, reader: _store.Reader, hold: Hold) -> None:
+        self.hold = hold
+        self._reader = reader
+        self._key = decode_key(hold.key)
+        self._job_group = lost_rows.job_group(hold.job)
+        self._family_group = lost_rows.family_group(hold.family)
+        own_key = lost_rows.row_key(key_text(self._key))
+        mark, confirmation, own, job_release, family_release = reader.get(
+            [_store.RESTORED_KEY, _store.CONFIRMATIONS_KEY, own_key, self._job_group, self._family_group]
+        )
+        self._mark = _store.decode_row(mark, RestoredRow) if mark else None
+        self.confirmation = _store.decode_row(confirmation, int) if confirmation else 0
+        self.own = _store.decode_row(own, LostRow) if own else None
+        self._attempt = self.own if self.own and not self.own.was_held else None
+        self.is_confirmed = self._mark is not None and self._mark.confirmed_at > 0
+        self.is_family_released = family_release is not None
+
+        self._own_groups = [] if job_release else [self._job_group]
+        self._equal_groups = []
+        self._groups = list(self._own_groups)
+        if self._mark and hold.submitted_at < max(self._mark.look_up_until, self._mark.confirmed_at):
+            self._equal_groups = lost_rows.equal_calls_groups([hold.family], self._key)
+            self._groups += self._equal_groups if family_release else [self._family_group]
+
+    def is_held(self) -> bool:
+        return any(self.holders(page=1))
+
+    def is_still_held(self) -> bool:
+        """Return whether a replay would be held at this call again."""
+        is_current = self.is_confirmed and self.confirmation == self.hold.confirmation
+        return is_current and may_be_held(self.read_facts(), is_lookup=False) and self.is_held()
+
+    def holders(self, page: int = _store.PAGE_RECORDS) -> Iterator[LostRow]:
+        """Yield each logged call that holds this one, starting with those of the job."""
+        seen = set()
+        if self.own is not None and self.own.was_held:
+            seen.add(self.own.key)
+            yield self.own
+        for group in self._groups:
+            for row in self._later_calls(group, page):
+                if row.key not in seen:
+                    seen.add(row.key)
+                    yield row
+
+    def _later_calls(self, group: bytes, page: int, *, backwards: bool = False) -> Iterator[LostRow]:
+        after = self._attempt.position if self._attempt else 0
+        reached = set(self.hold.reached)
+        rows = lost_rows.read_group(self._reader, group, after, page=page + len(reached), backwards=backwards)
+        return (row for row in rows if row.key not in reached)
+
+    def subjects(self) -> list[bytes]:
+        """Return subjects of which at least one ends before the hold does."""
+        subjects = [lost_rows.confirmation_subject(self.confirmation)]
+        if self.own is not None:  # Another caller of a key from `once_per` can make the call.
+            subjects.append(lost_rows.row_key(self.own.key))
+        for group in self._groups:
+            if awaited := self._likely_last(group):
+                subjects.append(lost_rows.row_key(awaited.key))
+                if group == self._family_group:
+                    subjects.append(group)
+                break
+        return list(dict.fromkeys(subjects))
+
+    def _likely_last(self, group: bytes) -> LostRow | None:
+        """Return the later call that will probably be made again last. A wrong guess only costs a replay."""
+        earliest = next(self._later_calls(group, 1), None)
+        # Successes are made again in about their old order. Any other call is held by those that follow it.
+        if earliest is None or earliest.outcome != "succeeded":
+            return earliest
+        return next(self._later_calls(group, 1, backwards=True), earliest)
+
+    def read_facts(self) -> HoldFacts:
+        state = ledger.read_effect(self._reader, self.hold.key)
+        logged = self._attempt
+        head = self._mark.head if self._mark else 0
+        return HoldFacts(
+            is_final=state is not None and ledger.is_final(state.record),
+            has_logged_outcome=logged is not None and (logged.outcome == "succeeded" or bool(logged.failure)),
+            has_earlier_attempt=state is not None or logged is not None,
+            may_have_happened=ledger.is_open(state) or (logged is not None and logged.may_have_happened),
+            has_attempt_since_restore=lost.was_attempted(self._reader, state, after=head),
+            is_idempotent=self.hold.is_idempotent,
+            keeps_key=self.hold.keeps_key,
+        )
+
+    def describe(self, row: LostRow) -> HoldingCall:
+        key = lost_rows.logged_key(row)
+        function_and_arguments = lost_rows.function_and_arguments(key)
+        is_equal = function_and_arguments is not None and (
+            function_and_arguments == lost_rows.function_and_arguments(self._key)
+        )
+        return HoldingCall(row, key, is_own=self.hold.job in lost_rows.jobs_of(row), is_equal=is_equal)
+
+    def plan_accepting(self) -> tuple[Accepting, HoldingCall | None]:
+        """Return what `accept_changes=True` does, and the logged call that it takes. The family is not read."""
+        if not self.is_still_held():
+            return "resumes", None
+        groups = self._own_groups + self._equal_groups
+        calls = [self.describe(row) for group in groups for row in self._later_calls(group, _store.PAGE_RECORDS)]
+        index = choose_logged_call([self._candidate(call) for call in calls])
+        accepting = plan_accepting(self.read_facts(), has_logged_call=index is not None)
+        if accepting == "takes-key" and index is not None:
+            return accepting, calls[index]
+        return accepting, None
+
+    def _candidate(self, call: HoldingCall) -> Candidate:
+        function, _ = lost_rows.function_and_arguments(call.key) or (None, None)
+        return Candidate(
+            position=call.row.position,
+            is_free=not (call.row.is_taken or call.row.was_held),
+            is_own=call.is_own,
+            has_same_function=function == self.hold.name,
+            is_equal=call.is_equal,
+        )

@@ -1,0 +1,417 @@
+"""After a restore, the calls that the old logs show hold the other calls of their job and of its family."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import Accepted, NotPerformed, Retry, current_attempt
+from journal._core.jobs.changes.batches import BATCH_JOBS
+from journal._core.jobs.running import execution as execution_module
+from journal._core.jobs.services import holds as hold_service
+from journal._store import HOLD_NOTICES, LOST_GROUPS
+from journal.admin import Admin, Applied
+from journal.testing import fast_forward
+from tests.support.restores import Placed, Shop
+
+BY = {"actor": "ann", "reason": "checked"}
+
+
+class Provider:
+    """Declares effects with lookups, and handlers that make a list of calls, as plain or as async functions."""
+
+    def __init__(self, shop: Shop, *, is_async: bool) -> None:
+        self.shop = shop
+        self.is_async = is_async
+        self.results: dict[str, str] = {}
+        self.failures: list[Exception] = []
+
+    def effect(self, name: str, **options: Any) -> Any:
+        def send(order: str) -> str:
+            if self.failures:
+                raise self.failures.pop(0)
+            key = current_attempt().idempotency_key
+            if key not in self.results:
+                self.results[key] = self.shop.send(f"{name} {order}")
+            return self.results[key]
+
+        async def send_async(order: str) -> str:
+            return send(order)
+
+        def find() -> str:
+            if (key := current_attempt().idempotency_key) not in self.results:
+                raise NotPerformed("unknown key")
+            return self.results[key]
+
+        async def find_async() -> str:
+            return find()
+
+        declared: Any = self.shop.app.effect(name=name, **options)(send_async if self.is_async else send)
+        declared.reconcile(find_async if self.is_async else find)
+        return declared
+
+    def function(self, calls: Callable[[Any], list[tuple[Any, str]]]) -> Any:
+        """Return a handler's function. `calls` returns each effect to call, with its argument."""
+
+        def run(value: Any) -> list[str]:
+            return [effect(order) for effect, order in calls(value)]
+
+        async def run_async(value: Any) -> list[str]:
+            return [await effect(order) for effect, order in calls(value)]
+
+        return run_async if self.is_async else run
+
+    def handler(self, name: str, calls: Callable[[Any], list[tuple[Any, str]]], **options: Any) -> Any:
+        return self.shop.app.handler(name=name, **options)(self.function(calls))
+
+    def react(self, calls: Callable[[str], list[tuple[Any, str]]]) -> None:
+        """Declare a reaction. `calls` gets the ID of each event."""
+        self.shop.app.reaction(Placed, name="react")(self.function(lambda event: calls(event.op_id)))
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
+def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
+    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "first"
+    with contextlib.ExitStack() as stack:
+        yield Shop(tmp_path, stack, [target, tmp_path / "second"])
+
+
+@pytest.fixture(params=[False, True], ids=["sync", "async"])
+def provider(request: pytest.FixtureRequest, shop: Shop) -> Provider:
+    return Provider(shop, is_async=request.param)
+
+
+def work(shop: Shop) -> list[str]:
+    """Run the jobs, and return their statuses."""
+    fast_forward(shop.app, shop.clock)
+    return sorted(job.status for job in shop.app.jobs())
+
+
+def place(shop: Shop, *op_ids: str) -> list[str]:
+    for op_id in op_ids:
+        shop.j.append("order", Placed(), op_id=op_id)
+    return work(shop)
+
+
+def lose(shop: Shop, lost: Callable[[], object], **options: Any) -> None:
+    shop.app.recover()
+    shop.back_up()
+    lost()
+    shop.app.recover()
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs, **options)
+
+
+def answer(shop: Shop, op_id: str, accept_changes: Any) -> bool:
+    """Retry the parked job whose ID ends with `op_id`."""
+    (job,) = (job for job in shop.app.jobs(status="parked") if job.id.endswith(op_id))
+    return Admin(shop.j).retry(job.handler, job.id, accept_changes=accept_changes, **BY)
+
+
+def lose_shipment(provider: Provider, **options: Any) -> None:
+    """Lose the reaction to the event `ship`. An event `again...` makes an equal call, and any other is refunded."""
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    provider.react(lambda op_id: [(ship, "7") if op_id.startswith(("ship", "again")) else (refund, op_id)])
+    lose(provider.shop, lambda: place(provider.shop, "ship"), **options)
+
+
+# What is held
+
+
+def test_child_does_not_refund_what_its_parent_shipped(shop: Shop, provider: Provider) -> None:
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    give_up = provider.handler("give_up", lambda _: [(refund, "7")])
+
+    def order(_: Placed) -> None:
+        give_up.submit(Placed(), id="7") if shop.sent else ship("7")
+
+    async def order_async(_: Placed) -> None:
+        await (give_up.submit_async(Placed(), id="7") if shop.sent else ship("7"))
+
+    handler: Any = shop.app.handler(name="order")(order_async if provider.is_async else order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    handler.submit(Placed(), id="7")
+    assert (work(shop), shop.sent) == (["completed", "parked"], ["ship 7"])
+
+
+def test_reaction_does_not_refund_what_another_reaction_shipped(shop: Shop, provider: Provider) -> None:
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    for name, effect in [("paid", ship), ("sold_out", refund)]:
+        function = provider.function(lambda event, name=name, effect=effect: [(effect, "7")] * (event.op_id == name))  # type: ignore[misc]  # binds the loop's values
+        shop.app.reaction(Placed, name=name)(function)
+    lose(shop, lambda: place(shop, "paid"))
+    assert (place(shop, "sold_out"), shop.sent) == (["completed", "parked"], ["ship 7"])
+    (held,) = shop.app.jobs(status="parked")
+    assert held.reason == "diverged"
+    assert '"ship"' in (held.error or "")
+    assert list(shop.j.effects()) == []
+
+
+def test_held_job_resumes_once_the_logged_call_is_made_again(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    assert place(shop, "new") == ["parked"]
+    assert (place(shop, "ship"), shop.sent) == (["completed"] * 2, ["ship 7", "refund new"])
+    assert not list(shop.j.verify(deep=True))
+
+
+def test_family_does_not_hold_a_job_that_is_submitted_after_the_window(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider, look_up_for=100)
+    assert place(shop, "early") == ["parked"]
+    shop.clock.advance(100)
+    assert (place(shop, "late"), shop.sent) == (["completed", "parked"], ["ship 7", "refund late"])
+
+
+def test_later_confirmation_that_shortens_the_window_resumes_a_job(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    shop.clock.advance(1)
+    assert place(shop, "new") == ["parked"]
+    shop.j.confirm_restored(look_up_for=0)
+    assert work(shop) == ["completed"]
+
+
+def test_job_is_held_by_its_own_logged_call_after_the_window(shop: Shop, provider: Provider) -> None:
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    order = provider.handler("order", lambda _: [(refund if shop.sent else ship, "7")])
+    lose(shop, lambda: order.submit(Placed(), id="7"), look_up_for=0)
+    order.submit(Placed(), id="7")
+    assert (work(shop), shop.sent) == (["parked"], ["ship 7"])
+
+
+def test_hold_that_ends_just_before_the_job_is_parked_does_not_park_it(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    provider = Provider(shop, is_async=False)
+    lose_shipment(provider)
+    shop.clock.advance(1)
+    park = execution_module.Execution.park
+
+    def end_hold_and_park(self: Any, *args: Any, **fields: Any) -> Any:
+        monkeypatch.undo()
+        shop.j.confirm_restored(look_up_for=0)
+        session = shop.app._opener.get()  # Another worker finds no job to wake, and deletes the notice.
+        session.run(hold_service.wake_batch(session.ctx))
+        return park(self, *args, **fields)
+
+    monkeypatch.setattr(execution_module.Execution, "park", end_hold_and_park)
+    assert place(shop, "new") == ["completed"]
+
+
+def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop) -> None:
+    lose_shipment(Provider(shop, is_async=False))
+    count = BATCH_JOBS + 2
+    assert place(shop, *map(str, range(count))) == ["parked"] * count
+    assert place(shop, "ship") == ["completed"] * (count + 1)
+    store = shop.app._opener.get().ctx.store
+    assert (store.count(HOLD_NOTICES), store.count(LOST_GROUPS)) == (0, 0)
+
+
+# Branches
+
+
+def test_call_waits_for_another_branch_to_make_the_logged_call(shop: Shop) -> None:
+    provider = Provider(shop, is_async=True)
+    ship, mail = provider.effect("ship"), provider.effect("mail")
+
+    async def ship_later() -> None:
+        await asyncio.sleep(0.01)
+        await ship("7")
+
+    async def order(_: Placed) -> None:
+        await asyncio.gather(*([mail("7")] if shop.sent else []), ship_later())
+
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    handler.submit(Placed(), id="7")
+    assert (work(shop), shop.sent) == (["completed"], ["ship 7", "mail 7"])
+    assert "job_parked" not in shop.logs[0].read_text()
+
+
+def test_held_job_parks_beside_a_wait_and_resumes_with_its_message(shop: Shop) -> None:
+    provider = Provider(shop, is_async=True)
+    ship, mail = provider.effect("ship"), provider.effect("mail")
+    is_restored = False
+
+    async def ship_when_paid() -> None:
+        await shop.app.wait_for_async("paid")
+        await ship("7")
+
+    async def order(_: Placed) -> None:
+        await asyncio.gather(ship_when_paid(), *([mail("7")] if is_restored else []))
+
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7").deliver("paid", "yes"))
+    is_restored = True
+    job = handler.submit(Placed(), id="7")
+    assert (work(shop), shop.sent) == (["parked"], ["ship 7"])
+    job.deliver("paid", "yes")
+    assert (work(shop), shop.sent) == (["completed"], ["ship 7", "mail 7"])
+
+
+def test_job_does_not_complete_while_a_task_of_it_is_held(shop: Shop) -> None:
+    provider = Provider(shop, is_async=True)
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    tasks = []
+
+    async def order(_: Placed) -> None:
+        tasks.append(asyncio.ensure_future((refund if shop.sent else ship)("7")))
+        await asyncio.sleep(0.01)
+
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    handler.submit(Placed(), id="7")
+    assert (work(shop), shop.sent) == (["parked"], ["ship 7"])
+
+
+# Declining the call
+
+
+def test_forced_cancellation_declines_the_call_and_releases_no_other_job(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    place(shop, "first", "second")
+    job = next(iter(shop.app.jobs()))
+    assert Admin(shop.j).cancel(job.handler, job.id, force=True, **BY)
+    assert (work(shop), shop.sent) == (["cancelled", "parked"], ["ship 7"])
+
+
+# accept_changes=True
+
+
+def test_accepted_call_takes_the_equal_logged_call_of_its_job_or_else_the_oldest(
+    shop: Shop, provider: Provider
+) -> None:
+    mail = provider.effect("mail")
+    texts = ["a", "b"]
+    order = provider.handler("order", lambda _: [(mail, text) for text in texts])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    texts[:] = ["A", "B"]
+    job = order.submit(Placed(), id="7")
+    for _ in texts:
+        assert work(shop) == ["parked"]
+        assert job.retry(accept_changes=True)
+    assert (work(shop), shop.sent) == (["completed"], ["mail a", "mail b"])
+    assert job.result() == ["mail a", "mail b"]
+    assert not list(shop.j.verify(deep=True))
+
+
+def test_accepted_call_keeps_the_logged_key_in_later_replays(shop: Shop) -> None:
+    mail = Provider(shop, is_async=False).effect("mail")
+
+    def order(_: Placed) -> None:
+        mail("reworded" if is_restored else "first")
+        shop.app.sleep("pause", 5)
+
+    is_restored = False
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    is_restored = True
+    job = handler.submit(Placed(), id="7")
+    work(shop)
+    assert job.retry(accept_changes=True)
+    assert (work(shop), shop.sent) == (["completed"], ["mail first"])
+
+
+def test_logged_call_of_another_job_is_taken_only_once_and_only_by_an_equal_call(
+    shop: Shop, provider: Provider
+) -> None:
+    lose_shipment(provider)
+    place(shop, "again-1", "again-2", "other")
+    admin = Admin(shop.j)
+    assert admin.apply(admin.preview("retry"), accept_changes=True, **BY) == Applied(changed=1, skipped=0, held=2)
+
+
+def test_call_with_other_arguments_does_not_take_the_call_of_another_job(shop: Shop, provider: Provider) -> None:
+    ship = provider.effect("ship")
+    provider.react(lambda op_id: [(ship, op_id)])
+    lose(shop, lambda: place(shop, "ann"))
+    place(shop, "bob")
+    assert not answer(shop, "bob", True)
+    assert (work(shop), shop.sent) == (["parked"], ["ship ann"])
+
+
+def test_event_with_a_new_id_takes_the_logged_call_and_so_releases_its_family(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    place(shop, "again", "other")
+    assert answer(shop, "again", True)
+    assert (work(shop), shop.sent) == (["completed"] * 2, ["ship 7", "refund other"])
+
+
+def test_call_with_once_per_takes_no_other_key(shop: Shop, provider: Provider) -> None:
+    ship = provider.effect("ship", once_per=lambda order: order)
+    order = provider.handler("order", lambda _: [(ship, "8" if shop.sent else "7")])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    job = order.submit(Placed(), id="7")
+    work(shop)
+    assert not job.retry(accept_changes=True)
+
+
+def lose_timeout(provider: Provider, *, idempotent: bool) -> None:
+    """Restore a job whose attempt to ship has timed out. The logs show a later call of its family."""
+    shop = provider.shop
+    ship = provider.effect("ship", idempotent=idempotent, retry=Retry(attempts=3))
+    refund = provider.effect("refund")
+    provider.react(lambda op_id: [(ship if op_id == "ship" else refund, "7")])
+    provider.failures.append(TimeoutError())
+    shop.app.recover()
+    shop.j.append("order", Placed(), op_id="ship")
+    lose(shop, lambda: shop.j.append("order", Placed(), op_id="refund"))
+    assert work(shop) == ["parked"]
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+def test_accepted_call_with_an_open_attempt_is_sent_again_only_if_it_is_idempotent(
+    shop: Shop, provider: Provider, idempotent: bool
+) -> None:
+    lose_timeout(provider, idempotent=idempotent)
+    assert answer(shop, "ship", True) is idempotent
+    work(shop)
+    assert shop.sent == (["refund 7", "ship 7"] if idempotent else ["refund 7"])
+
+
+def test_held_job_resumes_if_its_open_attempt_is_resolved(shop: Shop, provider: Provider) -> None:
+    lose_timeout(provider, idempotent=False)
+    (record,) = shop.j.effects()
+    shop.j.resolve(record.key, Accepted("by hand"), expected_position=record.position, reason="checked")
+    assert (work(shop), shop.sent) == (["completed"], ["refund 7"])
+
+
+# accept_changes="as-new"
+
+
+def test_as_new_releases_the_family_except_for_its_equal_calls(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    place(shop, "first", "second", "again-1", "again-2")
+    assert answer(shop, "first", "as-new")
+    assert work(shop) == ["completed", "completed", "parked", "parked"]
+    assert sorted(shop.sent) == ["refund first", "refund second", "ship 7"]
+    assert answer(shop, "again-1", "as-new")
+    assert work(shop) == ["completed", "completed", "completed", "parked"]
+    assert shop.sent.count("ship 7") == 2
+
+
+def test_as_new_for_a_sibling_does_not_release_a_job_from_its_own_logged_call(shop: Shop, provider: Provider) -> None:
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    provider.react(lambda op_id: [(refund if shop.sent else ship, op_id)])
+    lose(shop, lambda: place(shop, "guilty"))
+    place(shop, "guilty", "innocent")
+    assert answer(shop, "innocent", "as-new")
+    assert (work(shop), shop.sent) == (["completed", "parked"], ["ship guilty", "refund innocent"])
+
+
+def test_next_restore_holds_a_released_family_again(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    place(shop, "first")
+    assert answer(shop, "first", "as-new")
+    lose(shop, lambda: place(shop, "second"))
+    assert place(shop, "third") == ["completed", "parked"]
+
+
+def test_as_new_does_not_apply_after_the_next_restore(shop: Shop, provider: Provider) -> None:
+    lose_shipment(provider)
+    place(shop, "first")
+    assert answer(shop, "first", "as-new")
+    provider.failures.append(NotPerformed("closed"))
+    lose(shop, lambda: shop.j.append("order", Placed(), op_id="second"))
+    assert (work(shop), shop.sent) == (["parked"], ["ship 7", "refund second"])
