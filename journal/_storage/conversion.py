@@ -9,25 +9,30 @@ An *obstacle* is an item that this version cannot continue safely. An operator h
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final
+from typing import Final, Literal
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from journal._codec import logged_calls
 from journal._codec.keys import decode_key
 from journal._codec.text import format_key
 from journal._format.records import (
     ACCEPTED,
     CLEARED,
     FAILED,
+    UNCERTAIN,
+    VIA_RECONCILE,
     VIA_RESOLVE,
     VIA_RUN,
     CompactionRecord,
     EffectEntry,
     HandlerRow,
+    LostRow,
     PrivateRecord,
     SnapshotRow,
+    Stored,
 )
-from journal._format.tables import BY_LAST_DROPPED, EFFECTS, EPOCHS, HANDLERS, OPEN, PHASES, shorten
+from journal._format.tables import BY_LAST_DROPPED, EFFECTS, EPOCHS, HANDLERS, LOST, LOST_GROUPS, OPEN, PHASES, shorten
 from journal._store import (
     PAGE_RECORDS,
     SNAPSHOTS,
@@ -56,7 +61,7 @@ def convert(reader: Reader, location: str) -> Write:
     # No worker of version 0.7 can claim a job again.
     workers = [(key, None) for key in _keys(reader, WORKERS)]
     passed_marks = [(key, None) for key in _keys(reader, _PASSED)]
-    return Write(rows=[*workers, *passed_marks, *_correct_snapshots(reader)])
+    return Write(rows=[*workers, *passed_marks, *_correct_snapshots(reader), *_convert_logged_calls(reader)])
 
 
 def _check_obstacles(reader: Reader, location: str) -> None:
@@ -108,6 +113,14 @@ def _handlers_without_own_stream(reader: Reader) -> Iterator[str]:
             yield format_key(name)
 
 
+def _held_calls(reader: Reader) -> Iterator[str]:
+    """Yield the key of each call that version 0.7 has held after a restore, and that no operator has decided."""
+    uncertain = (row.record for row in scan_all(reader, PHASES + bytes([UNCERTAIN])) if row.problem is None)
+    for entry in uncertain:
+        if entry.via is VIA_RECONCILE and entry.reason == "arguments-changed":
+            yield format_key(decode_key(entry.key))
+
+
 _HANDLER_ADVICE: Final = (
     "Handlers whose stream is public or belongs to another handler. Let the jobs of each one finish, stop its workers, "
     "and run `journal retire PATH HANDLER --reason TEXT`. Give its successor another name. That has new job IDs, so a "
@@ -118,10 +131,17 @@ _PASSED_ADVICE: Final = (
     "`journal resolve PATH KEY --uncertain --reason TEXT`. Never call `recover` from a cursor before their events, "
     "with either version, because that can run them or the later effects of those events"
 )
+_HELD_ADVICE: Final = (
+    "Calls that are held after a restore. Compare each one with the logged calls in `journal status PATH --full`, and "
+    "decide it. If it must not happen, first run `journal cancel PATH JOB --force --reason TEXT` for each job that makes "
+    "it, and then `journal resolve PATH KEY --not-performed held --reason TEXT`. That second command alone lets the call "
+    "run. If it has happened under another key, run `journal resolve PATH KEY --accepted RESULT --reason TEXT`"
+)
 
 _OBSTACLES: Final[list[tuple[Callable[[Reader], Iterable[str]], str]]] = [
     (_handlers_without_own_stream, _HANDLER_ADVICE),
     (_passed_effects, _PASSED_ADVICE),
+    (_held_calls, _HELD_ADVICE),
 ]
 """For each kind of obstacle, a function that yields printable names, and a text that says what they are and what to do."""
 
@@ -158,6 +178,34 @@ def _corrected_snapshot(reader: Reader, compaction: CompactionRecord) -> Snapsho
     if compaction.floor <= position < snapshot.position:
         return replace(snapshot, position=position)
     return None
+
+
+class _OldLostRow(Stored, frozen=True):
+    """A `LostRow` of version 0.7. The outcome "changed" means that the call was held before an earlier restore."""
+
+    key: str
+    outcome: Literal["succeeded", "started", "not-performed", "changed"]
+    position: int
+    not_before: int
+    is_overruled: bool = False
+    failure: str = ""
+    jobs: tuple[str, ...] = ()
+    has_open_attempt: bool = False
+
+
+def _convert_logged_calls(reader: Reader) -> Iterable[tuple[bytes, bytes | None]]:
+    """Return the changes that store a restore's logged calls under their new keys, and replace their groups.
+
+    A corrupt row raises `CorruptRecordError`, because its effect could run again without it.
+    """
+    rows: dict[bytes, bytes | None] = dict.fromkeys(_keys(reader, LOST_GROUPS))
+    for row in scan_all(reader, LOST):
+        fields = asdict(decode_row(row, _OldLostRow))
+        if fields["outcome"] == "changed":
+            fields.update(outcome="not-performed", was_held=True)
+        rows[row.key] = None
+        rows.update(logged_calls.rows_of(LostRow(**fields)))
+    return rows.items()
 
 
 def _keys(reader: Reader, table: bytes) -> Iterator[bytes]:

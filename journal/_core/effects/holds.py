@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from journal import _store
+from journal._codec import logged_calls
 from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
 from journal._core.effects import ledger, lost, lost_rows
 from journal._format.records import Hold, HoldAnswer, LostRow, RestoredRow
@@ -83,7 +84,7 @@ def read_hold(
     if is_answered or not may_be_held(call.read_facts(), is_lookup=is_lookup):
         return None
     # The job has not left out a call that one of its branches has reached, even if that has yet to start.
-    own_calls = lost_rows.read_group(reader, lost_rows.job_group(hold.job))
+    own_calls = lost_rows.read_group(reader, logged_calls.job_group(hold.job))
     reached = [row.key for row in own_calls if any(("effect", key) in uses for key in keys_with_text(row.key))]
     call.hold = replace(hold, reached=tuple(reached), confirmation=call.confirmation)
     first_calls = list(islice(call.holders(page=_NAMED_MAX), _NAMED_MAX))
@@ -133,9 +134,9 @@ class _HeldCall:
         self.hold = hold
         self._reader = reader
         self._key = decode_key(hold.key)
-        self._job_group = lost_rows.job_group(hold.job)
-        self._family_group = lost_rows.family_group(hold.family)
-        own_key = lost_rows.row_key(key_text(self._key))
+        self._job_group = logged_calls.job_group(hold.job)
+        self._family_group = logged_calls.family_group(hold.family)
+        own_key = logged_calls.row_key(key_text(self._key))
         mark, confirmation, own, job_release, family_release = reader.get(
             [_store.RESTORED_KEY, _store.CONFIRMATIONS_KEY, own_key, self._job_group, self._family_group]
         )
@@ -150,8 +151,10 @@ class _HeldCall:
         self._equal_groups = []
         self._groups = list(self._own_groups)
         if self._mark and hold.submitted_at < max(self._mark.look_up_until, self._mark.confirmed_at):
-            self._equal_groups = lost_rows.equal_calls_groups([hold.family], self._key)
-            self._groups += self._equal_groups if family_release else [self._family_group]
+            self._equal_groups = logged_calls.equal_calls_groups([hold.family], self._key)
+            if not family_release:
+                self._groups.append(self._family_group)
+            self._groups += self._equal_groups  # Those of version 0.7 are not in the family's group.
 
     def is_held(self) -> bool:
         return any(self.holders(page=1))
@@ -183,10 +186,10 @@ class _HeldCall:
         """Return subjects of which at least one ends before the hold does."""
         subjects = [lost_rows.confirmation_subject(self.confirmation)]
         if self.own is not None:  # Another caller of a key from `once_per` can make the call.
-            subjects.append(lost_rows.row_key(self.own.key))
+            subjects.append(logged_calls.row_key(self.own.key))
         for group in self._groups:
             if awaited := self._likely_last(group):
-                subjects.append(lost_rows.row_key(awaited.key))
+                subjects.append(logged_calls.row_key(awaited.key))
                 if group == self._family_group:
                     subjects.append(group)
                 break
@@ -215,12 +218,12 @@ class _HeldCall:
         )
 
     def describe(self, row: LostRow) -> HoldingCall:
-        key = lost_rows.logged_key(row)
-        function_and_arguments = lost_rows.function_and_arguments(key)
+        key = logged_calls.logged_key(row)
+        function_and_arguments = logged_calls.function_and_arguments(key)
         is_equal = function_and_arguments is not None and (
-            function_and_arguments == lost_rows.function_and_arguments(self._key)
+            function_and_arguments == logged_calls.function_and_arguments(self._key)
         )
-        return HoldingCall(row, key, is_own=self.hold.job in lost_rows.jobs_of(row), is_equal=is_equal)
+        return HoldingCall(row, key, is_own=self.hold.job in logged_calls.jobs_of(row), is_equal=is_equal)
 
     def plan_accepting(self) -> tuple[Accepting, HoldingCall | None]:
         """Return what `accept_changes=True` does, and the logged call that it takes. The family is not read."""
@@ -235,7 +238,7 @@ class _HeldCall:
         return accepting, None
 
     def _candidate(self, call: HoldingCall) -> Candidate:
-        function, _ = lost_rows.function_and_arguments(call.key) or (None, None)
+        function, _ = logged_calls.function_and_arguments(call.key) or (None, None)
         return Candidate(
             position=call.row.position,
             is_free=not (call.row.is_taken or call.row.was_held),

@@ -18,7 +18,7 @@ from journal._core.effects import lost, lost_rows
 from journal._store import LOST, LOST_GROUPS, RESTORED_KEY
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
-from tests.support.threads import BackgroundCall, wait_until
+from tests.support.threads import BackgroundCall
 
 WEEK = 7 * 86_400
 

@@ -40,6 +40,8 @@ EDITS: dict[str, list[Edit]] = {
         Edit("consumers.py", 'seen["passed"] = Admin(j).status().passed', ""),
         Edit("events.py", 'seen["passed_effects_run"] = j.recover(0, intents=intents, stream="letters").ran', ""),
         Edit("consumers.py", "pure=True", "copy=False"),
+        # A held call has no record.
+        Edit("held.py", "app.journal.record(job.key).reason", "(app.journal.record(job.key) or job).reason"),
         # The handler's successor has new job IDs, so the client must not repeat its request.
         Edit("jobs.py", '@app.handler("orders")', '@app.handler(name="order_2")'),
         Edit(

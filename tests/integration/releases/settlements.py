@@ -75,12 +75,32 @@ def expect_no_order(expected: Expected) -> None:
     expected.report["result"]["still_waiting"].remove(f"{job}: message")
 
 
+HELD_REFUND = ("fulfil", 1, "early", "refund", "7561dbadaaf6729c", 1)
+
+
+def decline_refund(old_version: OtherVersion, location: str, _work: Path) -> None:
+    run_old_command(old_version, "cancel", location, "early", "--handler", "fulfil", "--force", "--reason", "ticket 7")
+    key = json.dumps(HELD_REFUND)
+    run_old_command(old_version, "resolve", location, key, "--not-performed", "held", "--reason", "upgrade")
+
+
+def expect_no_held_records(expected: Expected) -> None:
+    """Expect the early refund to be declined. The late one is held after the migration, which records nothing."""
+    before, after = expected.report["before"], expected.report["after"]
+    before["jobs"]["fulfil/early"] = after["jobs"]["fulfil/early"]
+    before["effects"][str(HELD_REFUND)] = after["effects"][str(HELD_REFUND)] = "failed"
+    del after["effects"][str(("fulfil", 1, "late", "refund", "6229bea4afbe2ef0", 1))]
+    del expected.report["result"]["fulfil/early"]
+    expected.report["result"]["fulfil/late"] = "diverged"
+
+
 RETIRED_ORDER = Settlement("  order\n", retire_order, expect_no_order)
 
 SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
     ("v0.7", "consumers"): [
         Settlement('"transfer 2"', partial(give_up, PASSED_TRANSFER), expect_no_transfer),
     ],
+    ("v0.7", "held"): [Settlement('"early"', decline_refund, expect_no_held_records)],
     ("v0.7", "jobs"): [RETIRED_ORDER],
     ("v0.7", "migrated"): [RETIRED_ORDER],
     ("v0.7", "events"): [

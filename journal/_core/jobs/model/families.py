@@ -6,11 +6,11 @@ time, so work that is repeated after a restore has the same family. Only descend
 
 from __future__ import annotations
 
-from journal._codec.keys import key_text
+from journal._codec.logged_calls import job_family, reactions_family
 from journal._core.jobs.model import reactions, reading
 from journal._core.log.streams import REACTION_PREFIX, read_epoch
 from journal._format.records import JobRecord, OperationRecord
-from journal._store import Reader, digest
+from journal._store import Reader
 
 
 def family_of(job: JobRecord) -> str:
@@ -43,19 +43,11 @@ def _read_family_of_root(reader: Reader, job: JobRecord) -> str | None:
     if read_epoch(reader, event.stream).is_private:
         return _started_by(event)
     # After a restore, the root of a reaction's job is the original event, and not its copy.
-    return _of_reactions(reactions.id_prefix(event.stream)) if job.in_reaction else None
+    return reactions_family(reactions.id_prefix(event.stream)) if job.in_reaction else None
 
 
 def _started_by(first: JobRecord | OperationRecord) -> str:
     """Return the family of a job that no job has submitted. `first` is that job or its input."""
     if first.stream.startswith(REACTION_PREFIX):
-        return _of_reactions(first.op_id.partition("/")[0] + "/")
-    return _digest("job", first.stream, first.epoch, first.op_id)
-
-
-def _of_reactions(id_prefix: str) -> str:
-    return _digest("reactions", id_prefix)
-
-
-def _digest(*parts: str | int) -> str:
-    return digest(key_text(parts).encode()).hex()
+        return reactions_family(first.op_id)
+    return job_family(first.stream, first.epoch, first.op_id)

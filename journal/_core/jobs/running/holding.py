@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from journal._core.effects import holds, lost_rows
+from journal._codec import logged_calls
+from journal._core.effects import holds
 from journal._core.effects.calls import EffectCall
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import OpenCall, Wait
@@ -49,7 +50,7 @@ def _read_hold(
         key=record.key,
         name=record.name,
         arguments=record.arguments,
-        job=lost_rows.job_digest((job.handler, job.epoch, job.op_id)),
+        job=logged_calls.job_digest((job.handler, job.epoch, job.op_id)),
         family=execution.family,
         submitted_at=job.submitted_at,
         is_idempotent=call.guarantee is IDEMPOTENT,

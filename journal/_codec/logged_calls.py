@@ -1,0 +1,112 @@
+"""The keys of the rows that a restore keeps for logged calls. `_core.effects.lost_rows` describes and changes those rows.
+
+The migration writes them too, and it cannot import the core.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from journal._codec.keys import decode_key, key_text, keys_with_text
+from journal._format.packing import digest, encode, pack_u64
+from journal._format.records import LostRow
+from journal._format.tables import LOST, LOST_GROUPS
+from journal.errors import Key
+
+PRESENT: Final = encode(True)
+"""The value of a row that matters only by its key."""
+
+
+def rows_of(effect: LostRow) -> list[tuple[bytes, bytes]]:
+    """Return the row of a logged call, and its members."""
+    return [(row_key(effect.key), encode(effect)), *((member, PRESENT) for member in members(effect))]
+
+
+def members(effect: LostRow) -> list[bytes]:
+    """Return the key of a logged call's member in each of its groups."""
+    return [group + pack_u64(effect.position) + row_key(effect.key) for group in groups_of(effect)]
+
+
+def groups_of(effect: LostRow) -> list[bytes]:
+    """Return the prefixes of the groups to which a logged call belongs."""
+    if not effect.may_have_happened:
+        return []
+    groups = [job_group(job) for job in jobs_of(effect)]
+    groups += [family_group(family) for family in effect.families]
+    key = logged_key(effect)
+    return groups + equal_calls_groups(effect.families or _reaction_families(key), key)
+
+
+def _reaction_families(key: Key | None) -> list[str]:
+    """Return the family of a key's job if that may be a reaction's.
+
+    Version 0.7 logged no family, but held an equal call for another event of the same stream. That call stays held.
+    """
+    match key:
+        case (str(_handler), int(_epoch), str(job_id), _function, _arguments, _number) if "/" in job_id:
+            return [reactions_family(job_id)]
+    return []
+
+
+def logged_key(effect: LostRow) -> Key | None:
+    """Return the key of a logged call. The logs do not tell a tuple from a string, but a job's keys are tuples."""
+    candidates = keys_with_text(effect.key)
+    return decode_key(candidates[-1]) if candidates else None
+
+
+def jobs_of(effect: LostRow) -> list[str]:
+    """Return the digests of the jobs that have made a logged call. In the logs of 0.7, only the key may name the job."""
+    jobs = set(effect.jobs)
+    match logged_key(effect):
+        case (str(handler), int(epoch), str(job_id), _function, _arguments, _number):
+            jobs.add(job_digest((handler, epoch, job_id)))
+    return sorted(jobs)
+
+
+def function_and_arguments(key: Key | None) -> tuple[str, str] | None:
+    """Return the function and the digest of the arguments that a key names, or `None` if it is not a job's own key."""
+    match key:
+        case (str(_handler), int(_epoch), str(_job_id), str(function), str(arguments), _number):
+            return function, arguments
+    return None
+
+
+def job_digest(job: tuple[str, int, str]) -> str:
+    """Return the form in which a job is logged. It is a digest, because a log filter may mask the job's ID."""
+    return digest(key_text(job).encode()).hex()
+
+
+def job_family(stream: str, epoch: int, job_id: str) -> str:
+    """Return the digest of the family that starts with a submitted job or a tick."""
+    return digest(key_text(("job", stream, epoch, job_id)).encode()).hex()
+
+
+def reactions_family(job_id: str) -> str:
+    """Return the digest of the family of the reactions to a stream. `job_id` starts with its `reactions.id_prefix`."""
+    return digest(key_text(("reactions", job_id.partition("/")[0])).encode()).hex()
+
+
+def job_group(digest: str) -> bytes:
+    """Return the prefix of the group of a job's calls."""
+    return _group("job", digest)
+
+
+def family_group(family: str) -> bytes:
+    """Return the prefix of the group of a family's calls."""
+    return _group("family", family)
+
+
+def equal_calls_groups(families: Iterable[str], key: Key | None) -> list[bytes]:
+    """Return the prefix of each family's group of calls with the function and the arguments of a key, if it has those."""
+    call = function_and_arguments(key)
+    return [_group("equal", family, *call) for family in families] if call else []
+
+
+def _group(*name: str) -> bytes:
+    return LOST_GROUPS + digest(key_text(name).encode())
+
+
+def row_key(text: str) -> bytes:
+    """Return the key of the row for the effect whose key is logged as `text`."""
+    return LOST + digest(text.encode())
