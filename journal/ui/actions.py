@@ -10,6 +10,7 @@ import msgspec
 from starlette.exceptions import HTTPException
 
 import journal
+from journal._core.reports.holds import NO_LOGGED_CALL
 from journal.admin import Admin, Applied, CursorStatus, Preview, Status
 from journal.ui import fields
 from journal.ui.fields import Fields
@@ -18,6 +19,7 @@ from journal.ui.rendering import build_url
 _RETRIES: Final[dict[str, Any]] = {"retry": False, "accept-changes": True, "as-new": "as-new"}
 """The value of `accept_changes` for each way to retry a job."""
 STALE: Final = "This page is out of date, so nothing was changed. Reload it and check again."
+_STAYS_HELD: Final = f"Nothing was changed, because {NO_LOGGED_CALL}. The job's page has the other answers."
 
 
 class Submitted(msgspec.Struct, frozen=True):
@@ -57,7 +59,10 @@ def change_job(sent: Submitted) -> str:
     job = {"handler": fields.required(sent.query, "handler"), "id": fields.required(sent.query, "id")}
     options = job | sent.by | {"expected_position": sent.position}
     if action in _RETRIES:
-        _require(sent.admin.retry(accept_changes=_RETRIES[action], **options))
+        was_retried = sent.admin.retry(accept_changes=_RETRIES[action], **options)
+        if not was_retried and _is_held(sent.admin, job["handler"], job["id"]):
+            raise HTTPException(409, _STAYS_HELD)
+        _require(was_retried)
     else:
         _require(sent.admin.cancel(children=action == "cancel-all", force=action == "force", **options))
     return build_url("/job", job | {"done": action})
@@ -80,13 +85,24 @@ def change_selected_jobs(sent: Submitted) -> str:
     if action == "retry":
         change = partial(sent.admin.retry, accept_changes="accept-changes" in sent.form)
     changed = 0
+    held = 0
     for handler, job_id, position in jobs:
         with contextlib.suppress(journal.errors.JobConflictError, journal.errors.JobNotFoundError):
-            changed += change(handler, job_id, **sent.by, expected_position=position)
-    return _report(Applied(changed, len(jobs) - changed), "/jobs", {**sent.query, "done": f"bulk-{action}"})
+            if change(handler, job_id, **sent.by, expected_position=position):
+                changed += 1
+            elif action == "retry" and _is_held(sent.admin, handler, job_id):
+                held += 1
+    applied = Applied(changed, skipped=len(jobs) - changed - held, held=held)
+    return _report(applied, "/jobs", {**sent.query, "done": f"bulk-{action}"})
+
+
+def _is_held(admin: Admin, handler: str, job_id: str) -> bool:
+    return any(job.is_held for job in admin.jobs(handler=handler, id=job_id).jobs)
 
 
 def _report(applied: Applied, path: str, query: Fields) -> str:
+    if applied.held and not applied.changed:
+        raise HTTPException(409, _STAYS_HELD)
     if not applied.changed:
         raise HTTPException(
             409, "Nothing was changed: this page is out of date, or the action does not apply. Reload it."

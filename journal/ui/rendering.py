@@ -18,6 +18,7 @@ import jinja2
 import msgspec
 
 from journal._codec.text import format_bounds, format_count, format_duration, format_key, format_schedule, format_time
+from journal._core.reports.holds import describe_answers, describe_logged
 from journal._support.redaction import escape
 from journal.ui.timeline import calls, events
 
@@ -84,6 +85,7 @@ TEMPLATES.globals.update(
     url=jinja2.pass_context(lambda context, path, **query: build_url(context["root"] + path, query)),
 )
 TEMPLATES.filters.update(
+    answers=describe_answers,
     bounds=lambda limit: format_bounds(limit.concurrency, limit.rate),
     calls=calls,
     clip=lambda text, chars_max=500: escape(_truncate(str(text), chars_max)),
@@ -93,6 +95,7 @@ TEMPLATES.filters.update(
     json=to_json,
     key=format_key,
     lines=_lines,
+    logged=describe_logged,
     number="{:,}".format,
     phrase=lambda code: HTTPStatus(code).phrase.capitalize(),
     plural=format_count,

@@ -1,21 +1,16 @@
 """Deciding the effects that a restore leaves, with the commands that `journal status` prints."""
 
 import shlex
-import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Literal
 
 import pytest
-from typer.testing import CliRunner
 
 import journal
 from journal import App
 from journal.admin import Admin
-from journal.cli.app import app as cli
 from tests.support.cli import json_logger, run
-from tests.support.restores import Shop, hold_refund
 
 pytestmark = pytest.mark.slow
 
@@ -43,9 +38,9 @@ def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
         yield
 
 
-def run_printed(copy: str, option: str, job_id: str = "7") -> str:
+def run_printed(copy: str, option: str) -> str:
     (line,) = (line for line in run("status", copy).stdout.splitlines() if option in line)
-    line = line.replace("RESULT", "null").replace("JOB_ID", job_id)
+    line = line.replace("RESULT", "null")
     _, command, _, *options = shlex.split(line)  # A printed URL has no credentials.
     result = run(command, copy, *options)
     assert result.exit_code == 0, result.output
@@ -97,37 +92,6 @@ def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
     assert (len(sent), run("status", copy).exit_code) == (3, 0)
 
 
-@pytest.mark.parametrize("on_uncertain", ["park", "continue"])
-def test_printed_command_releases_only_one_of_the_calls_with_changed_arguments(
-    on_uncertain: Literal["park", "continue"], app: App, copy: str, tmp_path: Path
-) -> None:
-    paid = []
-
-    @app.step
-    def new_id() -> str:
-        return uuid.uuid4().hex
-
-    @app.effect(on_uncertain=on_uncertain)
-    def pay(reference: str) -> None:
-        paid.append(reference)
-
-    @app.handler
-    def checkout(_order: str) -> None:
-        pay(new_id())
-
-    checkout.submit_all(ORDERS)
-    app.recover()
-    with confirmed(app, copy, tmp_path / "old.log"):
-        checkout.submit_all(ORDERS)
-        app.recover()
-        assert len(paid) == 3
-    job_id, _ = ORDERS[0]
-    run_printed(copy, "--not-performed", job_id)
-    with app.override(copy):
-        app.recover()
-    assert len(paid) == 4
-
-
 def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:
     with confirmed(app, copy):
         app.journal.effect("x", run=lambda: "sent", reconcile=lambda _: "found")
@@ -142,51 +106,3 @@ def test_status_shows_the_window_until_it_ends(app: App, copy: str) -> None:
     with app.override(copy):
         app.journal.confirm_restored(look_up_for=0)
     assert "look up first" not in run("status", copy).stdout
-
-
-@pytest.mark.parametrize("has_cleanup", [False, True])
-@pytest.mark.parametrize(
-    "commands, status, refunds, later_refunds",
-    [
-        (["--not-performed"], "completed", 1, 1),
-        (["journal cancel", "--not-performed"], "cancelled", 0, 1),
-        (["--accepted"], "completed", 0, 0),
-    ],
-    ids=["run", "decline", "accept"],
-)
-def test_held_call_is_decided_with_the_printed_commands(
-    tmp_path: Path, copy: str, *, commands: list[str], status: str, refunds: int, later_refunds: int, has_cleanup: bool
-) -> None:
-    with ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [copy])
-        refund = hold_refund(shop, has_cleanup=has_cleanup)
-    for command in commands:
-        run_printed(copy, command)
-        with shop.app.override(copy):
-            shop.app.recover()
-
-    assert (run("status", copy).exit_code, shop.sent.count("refund")) == (0, refunds)
-    with shop.app.override(copy):
-        assert [job.status for job in shop.app.jobs()] == [status]
-        refund("7")
-    assert shop.sent.count("refund") == later_refunds
-
-
-@pytest.mark.parametrize("has_cleanup", [False, True])
-@pytest.mark.parametrize("options", [["7", "--not-performed", "was held"], []], ids=["option", "prompt"])
-def test_resolve_does_not_offer_to_send_a_declined_call(tmp_path: Path, options: list[str], has_cleanup: bool) -> None:
-    copy = str(tmp_path / "copy")
-    with ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [copy])
-        hold_refund(shop, has_cleanup=has_cleanup)
-    assert run("cancel", copy, "7", "--reason", "declined").exit_code == 0
-    with shop.app.override(copy):
-        shop.app.recover()
-
-    result = CliRunner().invoke(cli, ["resolve", copy, *options, "--reason", "declined"], input="no\n")
-
-    assert result.exit_code == 0, result.output
-    assert "resend" not in result.output.lower()
-    assert ("cancelled job's cleanup" if has_cleanup else "has declined it") in result.output
-    if options:
-        assert ("runs again" in result.output) == has_cleanup

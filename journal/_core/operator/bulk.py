@@ -29,15 +29,17 @@ _SHOWN_JOBS: Final = 10
 def preview(reader: Reader, action: Any, filters: JobFilter) -> Preview:
     """Count the jobs that an action would change. See `Admin.preview`."""
     position = reader.head()
-    count, uncertain, shown = 0, 0, []
+    count, uncertain, held, shown = 0, 0, 0, []
     for row in _eligible(reader, action, filters):
         if _needs_resolution(action, row.record):
             uncertain += 1
             continue
         count += 1
+        if row.record.hold:
+            held += 1
         if count <= _SHOWN_JOBS:
             shown.append(reading.info_of(row))
-    return Preview(action, filters, count, position, shown, uncertain)
+    return Preview(action, filters, count, position, shown, uncertain, held)
 
 
 def _eligible(reader: Reader, action: Any, filters: JobFilter) -> Iterator[Row[JobRecord]]:

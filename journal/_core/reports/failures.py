@@ -19,8 +19,10 @@ FAILING_JOBS_MAX: Final = 10_000
 def failure_groups(store: Store) -> list[FailureGroup]:
     """Return the groups of parked jobs, and then the others, each with the largest first. See `Admin.failures`."""
     groups: dict[str, list[JobRecord]] = {}
-    held = set(map(key_of, needing_attention(store)[1]))
-    failing = (row.record for row in scan_valid(store, FAILING, prefix_end(FAILING)) if key_of(row.record) not in held)
+    waiting = set(map(key_of, needing_attention(store)[1]))
+    failing = (
+        row.record for row in scan_valid(store, FAILING, prefix_end(FAILING)) if key_of(row.record) not in waiting
+    )
     for job in islice(failing, FAILING_JOBS_MAX):
         groups.setdefault(group_of(job), []).append(job)
     repeatable = {state.record.key for state in repeatable_failures(store, chain(*groups.values()))}
@@ -41,4 +43,5 @@ def _summarize(group: str, jobs: list[JobRecord], repeatable: set[bytes]) -> Fai
         example=first.op_id,
         since=min(job.at for job in jobs),
         repeatable=len(repeatable.intersection(job.effect for job in jobs)),
+        is_held=first.hold is not None,
     )

@@ -66,6 +66,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "outbox_unchecked": 0,
         "needs_operator": 0,
         "jobs_to_retry": 0,
+        "jobs_held": 0,
         "effects_to_check": 0,
         "jobs_overdue": 0,
         "known_duplicates": 0,

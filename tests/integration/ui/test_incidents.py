@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 import threading
-from contextlib import ExitStack, closing
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,6 @@ from tests.integration.ui.support import JARGON, mounted
 from tests.support.incident import Collector, abandon_job, handler_of
 from tests.support.keys import key_in_job
 from tests.support.mailer import BY
-from tests.support.restores import Shop, hold_refund
 
 BULK = "bulk?action=retry&label=customer%3Dann"
 PAUSE = "pause?kind=effect&name=charge"
@@ -353,27 +352,3 @@ def test_interrupted_direct_call_is_listed_and_resolved(tmp_path: Path) -> None:
 
         Form(client, 'effect?key="mail"', action="accepted", result="null").send().raise_for_status()
         assert not Admin(j).status().needs_operator
-
-
-@pytest.mark.parametrize(
-    "action, status, refunds",
-    [("resend", "completed", 1), ("not-performed", "cancelled", 0), ("accepted", "completed", 0)],
-)
-def test_held_call_is_run_declined_or_accepted(tmp_path: Path, action: str, status: str, refunds: int) -> None:
-    with ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [tmp_path / "copy"])
-        hold_refund(shop)
-        client = stack.enter_context(mounted(shop.app, allow_writes=True))
-        assert "To decline it" in client.get("effects").text
-        if status == "cancelled":
-            Form(client, "job?handler=fulfil&id=7", action="cancel").send().raise_for_status()
-
-        form = Form(client, 'effect?key=["refund","7"]', action=action, result="null")
-        assert "To decline it" in form.page.text
-        assert action in form.choices
-        form.send().raise_for_status()
-        shop.app.recover()
-
-        assert [job.status for job in shop.app.jobs()] == [status]
-        assert shop.sent.count("refund") == refunds
-        assert not Admin(shop.j).status().needs_operator

@@ -1,0 +1,147 @@
+"""Why a job is held after a restore, and what each of an operator's answers would do."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+import msgspec
+
+from journal._codec.keys import decode_key
+from journal._codec.payloads import decode_json
+from journal._core.effects import holds
+from journal._core.effects.ledger import idempotency_keys
+from journal._format import records
+from journal._format.job_index import WAITERS, Topic, key_of
+from journal._store import Reader, Store, prefix_end, scan_valid
+from journal.errors import Key
+from journal.values.admin import Call, Hold, LoggedCall
+
+NO_LOGGED_CALL: Final = "no logged call can stand for the held call"
+"""Why `accept_changes=True` leaves a held job parked."""
+
+_OUTCOMES: Final = {
+    "succeeded": "succeeded",
+    "started": "may have happened",
+    "not-performed": "may have happened before its last attempt",
+    "held": "was held after an earlier restore, and did not run",
+}
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """One of the three answers to a hold, in the words that the command line and the web interface share.
+
+    Attributes:
+        condition: When the answer is right.
+        consequence: What it would do to this job.
+        is_possible: Whether it would change the job.
+    """
+
+    action: Literal["force", "accept-changes", "as-new"]
+    title: str
+    condition: str
+    consequence: str
+    is_possible: bool = True
+
+
+def count_held(reader: Reader) -> int:
+    """Return the number of held jobs. Each may wait for several topics."""
+    prefix = WAITERS + Topic.HOLD
+    return len({key_of(row.record) for row in scan_valid(reader, prefix, prefix_end(prefix))})
+
+
+def read_hold(store: Store, held: records.Hold) -> Hold:
+    """Return a held call with the logged calls that hold it now."""
+    answers = holds.read_answers(store, held)
+    # A family can have thousands of logged calls, so those that most likely concern the held call come first.
+    calls = sorted(answers.calls, key=lambda call: (not call.is_own, not call.is_equal))
+    return Hold(
+        call=Call("effect", held.name, decode_key(held.key), decode_json(held.arguments or b"null")),
+        logged_calls=[_logged_call(store.journal_id, call) for call in calls],
+        accepting=answers.accepting,
+        taken=_logged_call(store.journal_id, answers.taken) if answers.taken else None,
+        releases_family=answers.releases_family,
+    )
+
+
+def _logged_call(journal_id: str, call: holds.HoldingCall) -> LoggedCall:
+    name, job = _parse_key(call.key)
+    return LoggedCall(
+        name=name,
+        job=job,
+        key=call.row.key,
+        idempotency_key=logged_idempotency_key(journal_id, call.row.key),
+        outcome="held" if call.row.was_held else call.row.outcome,
+        is_own=call.is_own,
+        is_equal=call.is_equal,
+        is_taken=call.row.is_taken,
+    )
+
+
+def _parse_key(key: Key | None) -> tuple[str | None, tuple[str, str] | None]:
+    """Return the function and the job that an effect's key names. With `once_per`, it names no job."""
+    match key:
+        case (str(handler), int(), str(job_id), str(name), _arguments, _number):
+            return name, (handler, job_id)
+        case (str(name), *_):
+            return name, None
+    return None, None
+
+
+def logged_idempotency_key(journal_id: str, text: str) -> str:
+    """Return the idempotency key of the effect whose key is logged as `text`, or "" if that is no key."""
+    # The logs do not tell a tuple from a string that looks like it. The key of a job's call is a tuple.
+    candidates = idempotency_keys(journal_id, text)
+    return candidates[-1] if candidates else ""
+
+
+def describe_logged(call: LoggedCall) -> str:
+    """Return a logged call's outcome and its relation to the held call, such as "succeeded, in this job"."""
+    parts = [_OUTCOMES[call.outcome]]
+    if call.is_own:
+        parts.append("in this job")
+    elif call.job:
+        parts.append(f"in job {'/'.join(call.job)} of the same family")
+    else:
+        parts.append("in another job of the same family")
+    if call.is_equal:
+        parts.append("with the same arguments as the held call")
+    if call.is_taken:
+        parts.append("already accepted for another call")
+    return ", ".join(parts)
+
+
+def describe_answers(hold: Hold) -> list[Answer]:
+    """Return the three answers to a hold that has not ended."""
+    released = "this job's hold, and its family's" if hold.releases_family else "this job's hold"
+    return [
+        Answer(
+            action="force",
+            title="Decline the call",
+            condition="Right if it contradicts a logged call, like a refund of an order that was shipped.",
+            consequence="The call does not run. The job is cancelled without its cleanup, and nothing is undone.",
+        ),
+        Answer(
+            action="accept-changes",
+            title="Accept it as a logged call",
+            condition="Right if it is the same work as a logged call, and only its arguments or its job's ID differ.",
+            consequence=_describe_accepting(hold),
+            is_possible=hold.accepting != "stays-parked",
+        ),
+        Answer(
+            action="as-new",
+            title="Run it as a new call",
+            condition="Right if it is further work, which neither repeats nor contradicts any logged call.",
+            consequence=f"The call runs. That also ends {released}, so later calls can run without a decision.",
+        ),
+    ]
+
+
+def _describe_accepting(hold: Hold) -> str:
+    if hold.taken:
+        return (
+            f"The call takes the key of the logged {hold.taken.name} with idempotency key {hold.taken.idempotency_key}, "
+            "and is settled as that call: looked up, sent again under that key if idempotent, or else uncertain."
+        )
+    if hold.accepting == "resends":
+        return "The call is idempotent and may have happened already, so it is sent again under its own key."
+    return f"Not possible, because {NO_LOGGED_CALL}. The job would stay parked."

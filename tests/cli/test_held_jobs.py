@@ -1,0 +1,165 @@
+"""Deciding the jobs that are held after a restore, with the commands that `status` and `show` print."""
+
+import shlex
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from prometheus_client import CollectorRegistry
+from typer.testing import Result
+
+from journal.admin import Admin
+from journal.contrib.prometheus import JournalCollector
+from tests.support.cli import run, run_json
+from tests.support.held_jobs import HeldJobs
+
+pytestmark = pytest.mark.slow
+
+PARKED = {"fulfil": "parked", "checkout": "parked", "notify": "parked"}
+
+
+def hold_jobs(folder: Path, location: Path | str, order: str = "7") -> HeldJobs:
+    with ExitStack() as stack:  # A command cannot open a local journal that this process has open.
+        return HeldJobs(folder, stack, location, order=order, lost_mails=7)
+
+
+@pytest.fixture
+def held(tmp_path: Path) -> HeldJobs:
+    return hold_jobs(tmp_path, tmp_path / "copy")
+
+
+def statuses(held: HeldJobs) -> dict[str, str]:
+    with held.app.override(held.location):
+        return held.statuses()
+
+
+def printed(output: str, handler: str, option: str) -> list[str]:
+    """Return the lines that are a command with this option, for a job of this handler."""
+    commands = [line for line in output.splitlines() if line.lstrip().startswith("journal ")]
+    return [line for line in commands if f"--handler {handler} " in line and option in line]
+
+
+def run_printed(held: HeldJobs, output: str, handler: str, option: str) -> Result:
+    (line,) = printed(output, handler, option)
+    _, command, _, *options = shlex.split(line)  # A printed URL has no credentials.
+    return run(command, held.location, *options)
+
+
+@pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+@pytest.mark.parametrize("order", ["7", "-x'; $(reboot) \x1b[2J\u202e\nforged"], ids=["plain", "hostile"])
+def test_each_job_gets_its_answer_from_the_commands_of_status(
+    request: pytest.FixtureRequest, tmp_path: Path, store: str, order: str
+) -> None:
+    location = request.getfixturevalue("postgres_url") if store == "postgres" else tmp_path / "copy"
+    held = hold_jobs(tmp_path, location, order)
+    status = run("status", location)
+    assert (status.exit_code, "Held after the restore: 3 jobs" in status.stdout) == (1, True)
+    assert "Fix and retry" not in status.stdout
+    for output in (status.stdout, run("show", location, "--handler", "fulfil", "--", order).stdout):
+        assert "Held call: refund" in output
+        assert [text for text in ("\x1b", "\u202e", "\nforged") if text in output] == []
+
+    for handler, option in (("fulfil", "--force"), ("checkout", "--accept-changes"), ("notify", "--as-new")):
+        result = run_printed(held, status.stdout, handler, option)
+        assert (result.exit_code, result.stderr) == (0, "")
+
+    assert statuses(held) == {"fulfil": "cancelled", "checkout": "completed", "notify": "completed"}
+    assert held.sent == ["mail to zoe"]
+    assert run("status", location).exit_code == 0
+
+
+def test_show_lists_all_calls_that_hold_the_job_now(held: HeldJobs) -> None:
+    assert "and 2 more: journal show" in run("status", held.location).stdout
+    output = run("show", held.location, "zoe").stdout
+    assert 'Held call: mail {"customer":"zoe"}' in output
+    assert output.count("mail: succeeded, in job notify/customer-") == 7
+
+    # A job of another family makes one of the logged calls again.
+    with held.app.override(held.location):
+        held.submit_mail("customer-0")
+
+    output = run("show", held.location, "zoe").stdout
+    listing = output[output.index("Held call") :]
+    assert ("Held by 6 calls" in listing, "customer-0" in listing) == (True, False)
+
+
+def test_json_names_the_logged_call_that_accepting_would_take(held: HeldJobs) -> None:
+    (detail,) = run_json("show", held.location, "7", "--handler", "checkout")
+    (status,) = run_json("status", held.location)
+
+    hold = detail["hold"]
+    assert (hold["call"]["name"], list(hold["call"]["arguments"])) == ("charge", ["reference"])
+    assert (hold["accepting"], [hold["taken"]]) == ("takes-key", hold["logged_calls"])
+    assert (hold["taken"]["job"], hold["taken"]["is_own"]) == (["checkout", "7"], True)
+    assert hold["taken"]["idempotency_key"] in held.charges
+    assert (status["held"], status["to_retry"]) == (3, 0)
+    assert [group["is_held"] for group in status["failures"]] == [True] * 3
+
+
+def test_accepting_without_a_logged_call_reports_that_the_job_stays_parked(held: HeldJobs) -> None:
+    assert printed(run("status", held.location).stdout, "fulfil", "--accept-changes") == []
+
+    result = run("retry", held.location, "7", "--handler", "fulfil", "--accept-changes", "--reason", "same")
+
+    assert (result.exit_code, result.stdout) == (1, "job 7 of fulfil is parked\n")
+    assert "no logged call can stand for the held call" in result.stderr
+    assert statuses(held) == PARKED
+
+
+def test_accepting_all_reports_the_jobs_that_stay_parked(held: HeldJobs) -> None:
+    result = run("retry", held.location, "--all", "--accept-changes", "--reason", "same")
+
+    assert (result.exit_code, result.stdout) == (1, "retried 1 job\n")
+    assert "selected 3 jobs held after a restore" in result.stderr
+    assert "left 2 jobs parked: no logged call" in result.stderr
+    assert (statuses(held), held.sent) == (PARKED | {"checkout": "completed"}, [])
+
+
+def test_printed_answer_is_refused_once_the_job_has_changed(held: HeldJobs) -> None:
+    output = run("status", held.location).stdout
+    assert "parks again" in run("retry", held.location, "zoe", "--reason", "try").stderr
+    assert statuses(held) == PARKED
+
+    assert run_printed(held, output, "notify", "--as-new").exit_code != 0
+    assert (statuses(held), held.sent) == (PARKED, [])
+
+
+def test_plain_cancel_warns_that_the_cleanup_is_not_held(held: HeldJobs) -> None:
+    result = run("cancel", held.location, "7", "--handler", "fulfil", "--reason", "declined")
+    assert "pass --force to stop it" in result.stderr
+
+
+def test_job_whose_replay_diverged_is_not_reported_as_held(held: HeldJobs) -> None:
+    amounts = [1]
+
+    @held.app.effect
+    def pay(amount: int) -> None:
+        pass
+
+    @held.app.handler
+    def invoice(_order: str) -> None:
+        pay(amounts[0])
+        held.app.wait_for("paid")
+
+    with held.app.override(held.location):
+        job = invoice.submit("8", id="8")
+        held.app.recover()
+        amounts[0] = 2
+        job.deliver("paid")
+        held.app.recover()
+
+        assert Admin(held.app.journal).job("invoice", "8").hold is None
+        registry = CollectorRegistry()
+        registry.register(JournalCollector(held.app.journal))
+        labels = {"path": held.app.journal.path}
+        assert [registry.get_sample_value(f"journal_jobs_{name}", labels) for name in ("held", "to_retry")] == [3, 1]
+
+    output = run("status", held.location).stdout
+    assert "Fix and retry: 1 parked job\n  1 job of invoice (diverged)" in output
+    assert "Held after the restore: 3 jobs" in output
+    assert run("jobs", held.location).stdout.count("diverged (held)") == 3
+
+
+def test_confirmation_warns_that_a_lost_call_holds_its_family(held: HeldJobs) -> None:
+    result = run("store", "confirm-restored", held.location, "--look-up-for", "1d", "--dry-run")
+    assert "holds the new calls of its family" in result.stdout
