@@ -8,9 +8,13 @@ from typing import Any
 
 import pytest
 
-from journal import EffectFailedError, EffectUnresolvedError, Intent, NotPerformed, Retry
+import journal
+from journal import App, EffectFailedError, EffectUnresolvedError, Intent, NotPerformed, Retry
+from journal._core.jobs.running.direct import BackgroundLookup
 from journal.admin import Admin
-from journal.testing import fast_forward
+from journal.cli.postgres import mark_restored
+from journal.testing import ManualClock, fast_forward
+from tests.support.races import Races
 from tests.support.restores import Placed, Shop
 from tests.support.service import BY, COMPLETED, status
 from tests.support.stubs import Stub
@@ -85,9 +89,9 @@ def test_job_does_not_ship_an_order_that_was_refunded_after_the_backup(
 @pytest.mark.parametrize("idempotent", [False, True])
 def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent: bool) -> None:
     app, send, find = shop.app, Stub(TimeoutError(), "sent"), Stub(NotPerformed())
-    mail = app.effect(name="mail", idempotent=idempotent, retry=Retry(attempts=2))(lambda: send())
-    mail.reconcile(lambda: find())
-    job = app.handler(name="remind")(lambda: mail()).submit(id="7")
+    mail = app.effect(name="mail", idempotent=idempotent, retry=Retry(attempts=2))(lambda to: send())
+    mail.reconcile(lambda to: find())
+    job = app.handler(name="remind")(lambda _: mail("ann")).submit(Placed(), id="7")
     app.recover()
     shop.lose()
 
@@ -101,14 +105,14 @@ def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent
 
 def test_cleanup_waits_for_the_confirmation(shop: Shop) -> None:
     app, send = shop.app, Stub(TimeoutError(), None)
-    release = app.effect(name="release", idempotent=True)(lambda: send())
+    release = app.effect(name="release", idempotent=True)(lambda seat: send())
 
     @app.handler(cleanup=[release])
     def reserve() -> None:
         try:
             app.sleep("hold", 30 * DAY)
         finally:
-            release()
+            release("1A")
 
     job = reserve.submit(id="7")
     app.recover()
@@ -127,7 +131,7 @@ def test_cleanup_waits_for_the_confirmation(shop: Shop) -> None:
 def test_direct_call_is_looked_up_neither_by_its_caller_nor_by_a_worker(shop: Shop) -> None:
     app, send, find = shop.app, Stub(TimeoutError()), Stub("found")
     mail = app.effect(name="mail", once_per=lambda to: to, retry=Retry(attempts=2))(lambda to: send())
-    mail.reconcile(lambda: find())
+    mail.reconcile(lambda to: find())
     with pytest.raises(EffectUnresolvedError):
         mail("ann")
     shop.lose()
@@ -190,3 +194,45 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
     shop.app.close()
     consumer.result()
     assert not [line for line in failed_rounds() if line.startswith("consumer_stuck")]
+
+
+# A failover in the middle of the work
+
+
+@pytest.mark.postgres
+@pytest.mark.slow
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_next_intent_is_not_recorded_with_the_outcome_of_an_effect_that_ran_through_a_failover(
+    postgres_url: str, is_noticed: bool
+) -> None:
+    def fail_over() -> None:
+        mark_restored(postgres_url)
+        if is_noticed:
+            j.head()
+
+    send = Stub("sent")
+    intents = [Intent("first", run=fail_over, idempotent=True), Intent("second", run=send, idempotent=True)]
+    with journal.open(postgres_url) as j:
+        j.append("orders", {}, op_id="1")
+
+        settled = j.recover(0, intents=lambda _: intents)
+
+    assert (settled.ran, settled.stopped.error.reason, send.count) == (1, "restored", 0)
+
+
+@pytest.mark.postgres
+@pytest.mark.slow
+def test_failover_just_before_a_background_lookup_does_not_use_it_up(postgres_url: str, races: Races) -> None:
+    with contextlib.closing(App(postgres_url, clock=ManualClock())) as app:
+        send, find = Stub(TimeoutError()), Stub("found")
+        mail = app.effect(name="mail", once_per=lambda to: to, retry=Retry(attempts=1))(lambda to: send())
+        mail.reconcile(lambda to: find())
+        with pytest.raises(EffectUnresolvedError):
+            mail("ann")
+        races.before(BackgroundLookup, "run", lambda: mark_restored(postgres_url))
+        app.recover()
+        assert find.count == 0
+
+        app.journal.confirm_restored()
+        app.recover()
+        assert find.count == 1

@@ -147,7 +147,7 @@ class Audit:
         if is_probe and self._lookups.get((process, key), (-1,))[0] == self.position(key):
             self._lookups[process, key] = (row.position, 0)
         problem = self._event_problem(process, key, row)
-        if entry.phase is INTENT and self._is_held(key):
+        if entry.phase is INTENT and self.sim.awaits_confirmation():
             problem = "held effect was started"
         self.sim.check(problem is None, str(problem), key, row.position)
 
@@ -239,15 +239,6 @@ class Audit:
                 history = [] if row.record.phase is CLEARED else [*history, row.record]
         return history
 
-    def _is_held(self, key: Any) -> bool:
-        head = self.sim.restored_head()
-        if head is None:
-            return False
-        history = self.history(key)
-        if not history:
-            return True
-        return history[-1].guarantee is AT_MOST_ONCE and history[-1].phase is FAILED and self.position(key) <= head
-
     def _is_in_flight_elsewhere(self, entry: EffectEntry, process: Process) -> bool:
         owner = self.sim.processes[entry.owner - 1]
         return (
@@ -276,6 +267,7 @@ class Audit:
         """Check that `reconcile` may be called."""
         key, seen, process = current_attempt().key, current_entry(), call.process
         self.sim.log(f"{call} looks up {key}")
+        self.sim.check(not self.sim.awaits_confirmation(), "held effect was looked up", key)
         is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and provider.window)
         is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(call)
         self.sim.check(is_open and is_known, "lookup without an open intent", key)
@@ -286,7 +278,7 @@ class Audit:
 
     def _may_be_lost(self, call: Call) -> bool:
         """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after the confirmation."""
-        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "probe", "consume"))
+        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "consume"))
         return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 
     def commit_failed(self, process: Process, write: Pending) -> None:

@@ -74,8 +74,7 @@ def _find_nothing(*_: Any) -> Any:
 
 
 def _without_suspicion(real: Any, *arguments: Any) -> Any:
-    incarnation, _ = real(*arguments)
-    return incarnation, None
+    return lost.Review(real(*arguments).incarnation)
 
 
 def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
@@ -116,7 +115,7 @@ EFFECT_BUGS: Final = {
         effect_endings, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
     ),
     "open intent runs again": Bug(protocol, "decide", _never_reconcile, "was repeated|was discarded"),
-    "restore is ignored": Bug(lost, "_review", _without_suspicion, "held effect was started"),
+    "restore is ignored": Bug(lost, "_review", _without_suspicion, "held effect was"),
     "stop is ignored": Bug(Window, "check_halted", _do_nothing, "after recovery stopped"),
     "grace is ignored": _ignoring("within-grace", "within grace", {"request-times-out": 0.5}),
     "silent owner counts as dead": _ignoring("owner-silent", "silent owner", {"always-silent": 1}),

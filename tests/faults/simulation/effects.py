@@ -131,9 +131,9 @@ class EffectSimulation(Simulation):
     def recover_and_check(self) -> None:
         operations = self.audit.rows(OperationRecord)
         providers = [provider for row in operations for provider in self.providers_of(row.record)]
-        if self.restored_head() is not None:
+        if self.awaits_confirmation():
             for provider in providers:
-                self._probe(provider)
+                provider.allowed += not provider.lookup  # Without logs, only a lookup finds a lost attempt.
             self.finish("confirm", methodcaller("confirm_restored", look_up_for=0))
 
         stops = set()
@@ -158,15 +158,6 @@ class EffectSimulation(Simulation):
         after = len(self.audit.log), [provider.requests for provider in providers]
         is_same = second == first and second.reused + second.uncertain == len(providers)
         self.check(is_same and before == after, "second recovery did something", second)
-
-    def _probe(self, provider: Provider) -> None:
-        """Look up an effect before a restore is confirmed. Without a lookup, one with a window may be repeated."""
-
-        def intents(committed: Committed) -> list[Intent]:
-            return [provider.intent] if provider in self.providers_of(committed) else []
-
-        provider.allowed += not provider.lookup
-        self.finish("probe", methodcaller("recover", intents=intents, on_orphaned="ignore"))
 
 
 class Recovery:

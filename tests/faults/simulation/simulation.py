@@ -165,10 +165,10 @@ class Simulation(Scheduler, abc.ABC):
         if self.injects("application-raises", 0.3):
             raise Boom("bug in the application")
 
-    def restored_head(self) -> int | None:
-        """Return the head of the backup, if the journal is an unconfirmed restore."""
+    def awaits_confirmation(self) -> bool:
+        """Return whether the journal is an unconfirmed restore."""
         mark = read_restored(self.store)
-        return None if mark is None or mark.confirmed_at else mark.head
+        return mark is not None and not mark.confirmed_at
 
     def any_process(self) -> Process:
         """Return a process that accepts calls, which may be a new one."""
@@ -317,7 +317,7 @@ class Simulation(Scheduler, abc.ABC):
 
     def confirm(self) -> None:
         """Confirm a restore without checking the providers, which allows one repeat of each effect."""
-        if self.restored_head() is not None:
+        if self.awaits_confirmation():
             for provider in set(self.providers.values()):
                 provider.allowed += 1
             self.start("confirm", lambda j: j.confirm_restored(look_up_for=0))
