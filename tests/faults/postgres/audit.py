@@ -14,6 +14,7 @@ from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 IS_FULL = os.environ.get("JOURNAL_POSTGRES_FAULTS") == "full"
 
 Open = Callable[..., journal.Journal]
+Restore = Callable[[], None]
 
 
 class Audit:

@@ -1,16 +1,18 @@
 """Fixtures for the PostgreSQL fault tests."""
 
 import contextlib
+import shutil
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
-from tests.faults.postgres.audit import Audit, Open
+from tests.faults.postgres.audit import Audit, Open, Restore, wait_for_row
 from tests.faults.postgres.network import Proxy
-from tests.support.postgres import Cluster, sql
+from tests.support.postgres import Cluster, run, sql
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS
 
@@ -49,3 +51,42 @@ def provider(tmp_path: Path) -> FileProvider:
 def audit(cluster: Cluster, provider: FileProvider) -> Iterator[Audit]:
     with contextlib.closing(Audit(cluster.url, provider)) as audit:
         yield audit
+
+
+@pytest.fixture
+def copy_server(cluster: Cluster, proxy: Proxy, request: pytest.FixtureRequest) -> Callable[[str], Restore]:
+    """Return a function that copies the database. Its result replaces the database behind the proxy with that copy."""
+
+    def copy(method: str) -> Restore:
+        if method == "dump":
+            run("pg_dump", "-Fc", "-f", file := cluster.directory / "dump", cluster.url)
+            return partial(restore_dump, file)
+        server = Cluster(standby_of=cluster)
+        request.addfinalizer(partial(shutil.rmtree, server.directory))
+        request.addfinalizer(server.stop)
+        sql(cluster.url, "SELECT pg_create_restore_point('target')")
+        return partial(fail_over, method, server)
+
+    def restore_dump(file: Path) -> None:
+        proxy.redirect(None)
+        sql(cluster.url, "DROP SCHEMA journal CASCADE")
+        run("pg_restore", "-d", cluster.url, file)
+        proxy.redirect(cluster.port)
+
+    def fail_over(method: str, server: Cluster) -> None:
+        cluster.stop()
+        marker = server.directory / "standby.signal"
+        if method == "replica":
+            server.start()
+            server.promote()
+        elif method == "pitr":
+            marker.rename(marker.with_stem("recovery"))
+            command = f"cp {cluster.directory}/pg_wal/%f %p"
+            server.start(restore_command=command, recovery_target_name="target", recovery_target_action="promote")
+        else:  # Like a disk snapshot, this keeps the timeline.
+            marker.unlink()
+            server.start()
+        wait_for_row(server.url, "SELECT 1 WHERE NOT pg_is_in_recovery()")
+        proxy.redirect(server.port)
+
+    return copy
