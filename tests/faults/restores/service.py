@@ -1,4 +1,4 @@
-"""A service that reaches each kind of effect by each route, and the operator who decides its uncertain effects."""
+"""A service that reaches each kind of effect by each route, and the operator who decides its held and uncertain calls."""
 
 import contextlib
 import logging
@@ -16,8 +16,8 @@ from typing import Any
 
 from journal import Accepted, App, Committed, Intent, NotPerformed, Retry, Transaction
 from journal.admin import Admin
-from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError
-from journal.values import EffectRecord
+from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, Key
+from journal.values import EffectRecord, JobInfo
 from tests.faults.crash.support.processes import TIMEOUT_SECONDS
 from tests.faults.restores.provider import (
     CHAIN_ROUTES,
@@ -99,12 +99,12 @@ def declare_effects(app: App, provider: Provider, action: str) -> Callable[[Orde
     return deliver
 
 
-def effect_name(record: EffectRecord) -> str:
+def effect_name(key: Key) -> str:
     """Return the provider's name for an effect. A job's key has the order's ID and the function's name."""
-    if isinstance(record.key, str):
-        return record.key
-    order_id = re.findall(r"order-\d+", str(record.key))[0]
-    action = re.findall(r"(send|follow|ship|refund)_(?:idempotent|blind|once|queryable)", str(record.key))[0]
+    if isinstance(key, str):
+        return key
+    order_id = re.findall(r"order-\d+", str(key))[0]
+    action = re.findall(r"(send|follow|ship|refund)_(?:idempotent|blind|once|queryable)", str(key))[0]
     return f"{order_id}-{action}"
 
 
@@ -197,10 +197,13 @@ class Service:
                 advance()
 
     def decide(self) -> None:
-        """Act as an operator who checks each uncertain effect with the provider."""
+        """Act as an operator who checks each held call and each uncertain effect with the provider."""
+        for job in list(self.app.jobs(status="parked")):
+            if job.is_held:
+                self._answer_hold(job)
         delivered = self.provider.counts()
         for record in list(self.app.journal.effects(phase="uncertain")):
-            name = effect_name(record)
+            name = effect_name(record.key)
             if name in delivered:
                 choice = "accepted"
                 self._resolve(record, Accepted(name))
@@ -217,8 +220,28 @@ class Service:
     def count_unfinished(self) -> int:
         """Count the unfinished jobs and effects. Only a shipment or a refund may end without being accepted."""
         jobs = [job for job in self.app.jobs() if job.status not in {"completed", "cancelled"}]
-        names = [effect_name(record) for record in self.app.journal.effects() if record.phase != "accepted"]
+        names = [effect_name(record.key) for record in self.app.journal.effects() if record.phase != "accepted"]
         return len(jobs) + sum(opposite(name) is None for name in names)
+
+    def _answer_hold(self, job: JobInfo) -> None:
+        """Give one of the three answers, from the job's details and the provider's record."""
+        admin = Admin(self.app.journal)
+        hold = admin.job(job.handler, job.id).hold
+        if hold is None or hold.accepting == "resumes":  # It needs no answer any more.
+            return
+        assert job.key is not None
+        name = effect_name(job.key)
+        delivered = self.provider.counts()
+        if opposite(name) in delivered:
+            choice = "cancelled"
+            admin.cancel(job.handler, job.id, force=True, actor="operator", reason="checked")
+        elif name in delivered:
+            choice = "accepted"
+            assert admin.retry(job.handler, job.id, accept_changes=True, actor="operator", reason="checked"), hold
+        else:
+            choice = "as new"
+            admin.retry(job.handler, job.id, accept_changes="as-new", actor="operator", reason="checked")
+        append_line(self.provider.directory / "decisions", [name, "held", choice])
 
     def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
         resolve = partial(

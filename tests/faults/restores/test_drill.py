@@ -42,7 +42,7 @@ def check(result: Result, *, has_logs: bool) -> None:
     assert result.violations(has_logs=has_logs) == []
     assert any(fault in KILLS for _, fault in result.faults)
     idempotent = {each.name for each in result.effects if each.kind == "idempotent"}
-    assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"arguments-changed"}
+    assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"held"}
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tests.faults.restores.provider import BLIND_KINDS, KILLS, Order, opposite
 
 @dataclass
 class Result:
-    """What a drill has left. Each of `decisions` is an effect's name, why it was uncertain, and the operator's choice."""
+    """What a drill has left. Each of `decisions` is an effect's name, why it needed one, and the operator's choice."""
 
     effects: list[Order]
     deliveries: Counter[str]
@@ -20,7 +20,7 @@ class Result:
     sent_unconfirmed: set[str]
 
     def harms(self) -> list[tuple[str, Order]]:
-        """Return each effect that was repeated or lost, or that contradicted an earlier one."""
+        """Return each effect that was repeated or lost, that contradicted an earlier one, or that preceded a confirmation."""
         ranks = {name: rank for rank, name in enumerate(self.deliveries)}
         found = []
         for effect in self.effects:
@@ -28,6 +28,8 @@ class Result:
             other = opposite(effect.name)
             if count > 1:
                 found.append(("repeated", effect))
+            if effect.name in self.sent_unconfirmed:
+                found.append(("early", effect))
             if other in ranks:
                 if count and ranks[other] < ranks[effect.name]:
                     found.append(("contradicted", effect))
@@ -52,11 +54,4 @@ class Result:
             # After a crash, a lookup that is too broad loses an effect even without a restore.
             was_killed = any([name, "kill-before"] in self.faults for name in (effect.name, opposite(effect.name)))
             return effect.kind == "customer" and (was_killed or not has_logs)
-        if effect.name in self.sent_unconfirmed:
-            # Until the logs are read, an unfinished attempt in the backup is retried even if it was declined later.
-            return effect.route == "saga" and any(
-                [effect.name, each] in self.faults for each in ("kill-before", "refuse")
-            )
-        # A call whose outcome the logs lack can run again, although its job has since taken the other path.
-        kill = "kill-unlogged" if effect.route == "saga" else "kill-before"
-        return effect.kind not in BLIND_KINDS and [effect.name, kill] in self.faults
+        return False

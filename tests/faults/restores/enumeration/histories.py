@@ -14,8 +14,8 @@ History = tuple[str, ...]
 
 KINDS = [Kind(route, guarantee, lookup) for route in ROUTES for guarantee in LOOKUPS for lookup in LOOKUPS[guarantee]]
 ACTIONS = {"back-up": Shop.back_up, "restore": Shop.restore, "confirm": Shop.confirm, "decide": Shop.decide}
-VIOLATIONS = ("repeated", "lost", "contradicted", "stuck")
-LIMITS = ("shipped-early", "resumed", "misled", "resend-failed")
+VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early")
+LIMITS = ("misled", "resend-failed")
 ROUNDS_MAX = 6
 
 
@@ -33,8 +33,6 @@ def explore(kind: Kind, length: int, directory: Path, history: History = ()) -> 
     result = run(kind, history, directory)
     yield result
     if len(history) == length:
-        if result.verdict == "shipped-early":  # The excuse must not hide what happens if the confirmation comes first.
-            yield run(kind, (*history, "confirm"), directory)
         return
     for step in result.next_steps:
         longer = (*history, step)
@@ -117,7 +115,9 @@ def _judge(shop: Shop, *, has_finished: bool) -> str:
     if provider.shipments > 1:
         return "repeated"
     if provider.shipments and provider.is_refunded:
-        return _judge_contradiction(shop)
+        return "contradicted"
+    if shop.has_called_early:
+        return "early"
     if not has_finished:
         return "stuck"
     if provider.shipments or provider.is_refunded:
@@ -128,11 +128,3 @@ def _judge(shop: Shop, *, has_finished: bool) -> str:
     # After `on_uncertain="continue"`, an operator's resend makes only one attempt.
     has_resend_failed = shop.has_resent and provider.requests[-1:] in ([Answer.DECLINE], [Answer.DO_NOTHING])
     return "resend-failed" if has_resend_failed else "lost"
-
-
-def _judge_contradiction(shop: Shop) -> str:
-    # An attempt that is open in the backup is settled as after a crash, unless it was declined later.
-    if shop.has_restored_lost_request and Answer.DECLINE not in shop.provider.requests:
-        return "resumed"
-    # The journal gets the logs only with the confirmation, and retries the backup's attempts before then.
-    return "shipped-early" if shop.has_shipped_early else "contradicted"

@@ -43,10 +43,8 @@ class Shop:
         self.is_confirmed = True
         self.has_finished = False
         self.has_resent = False
-        self.has_shipped_early = False  # An attempt from the backup was retried before the confirmation.
+        self.has_called_early = False  # The shipment was sent or looked up before a confirmation.
         self.decisions = 0
-        self.has_restored_lost_request = False
-        self._has_restored_attempt = False
         self._stack = stack
         self._paths = (directory / str(number) for number in itertools.count())
         self._clock = ManualClock()
@@ -65,17 +63,12 @@ class Shop:
         """Repeat the client's request, and run the work that is due."""
         self._clock.advance(CALL_INTERVAL_SECONDS)
         self.provider.answer = answer
-        shipments = self.provider.shipments
-        is_early_retry = self._has_restored_attempt and not self.is_confirmed
         self.has_finished = self._request()
-        if is_early_retry and self.provider.shipments > shipments:
-            self.has_shipped_early = True
 
     def back_up(self) -> None:
         self._backup = next(self._paths)
         self.j.backup(self._backup)
         self.backup_head = self.j.head()
-        self._backup_ends_with_lost_request = self.provider.requests[-1:] == [Answer.LOSE_REQUEST]
 
     def restore(self) -> None:
         self._clock.advance(1)
@@ -83,8 +76,6 @@ class Shop:
         journal.restore(self._backup, location, clock=self._clock)
         self._stack.enter_context(self._app.override(location))
         self.is_confirmed = False
-        self._has_restored_attempt = any(self.j.effects())
-        self.has_restored_lost_request |= self._backup_ends_with_lost_request
 
     def confirm(self) -> None:
         self.j.confirm_restored(logs=[self._log])
@@ -97,16 +88,15 @@ class Shop:
         """Answer from the provider's ledger, and retry a job that is parked for another reason."""
         self.decisions += 1
         admin = Admin(self.j)
+        if any(job.is_held for job in self._app.jobs()):
+            self._answer_hold(admin)
+            return
         if self.provider.is_refunded:  # `NotPerformed` would ship the order.
             for job in list(self._app.jobs(status="parked")):
                 admin.cancel(job.handler, job.id, actor="operator", reason="refunded")
             return
         has_continued = any(self._app.jobs(status="completed"))
         for record in list(self.j.effects(phase="uncertain")):
-            is_refund = "refund" in str(record.key)
-            if is_refund and self.provider.shipments:
-                admin.cancel("fulfil", ORDER, actor="operator", reason="shipped")
-                continue
             self.has_resent = has_continued and not self.provider.shipments
             admin.resolve(
                 record.key,
@@ -118,6 +108,18 @@ class Shop:
             )
         for job in list(self._app.jobs(status="parked")):
             admin.retry(job.handler, job.id, actor="operator", reason="the provider is back")
+
+    def _answer_hold(self, admin: Admin) -> None:
+        """Give one of the three answers, from the job's details and the provider's ledger."""
+        hold = admin.job("fulfil", ORDER).hold
+        assert hold is not None
+        has_done_opposite = self.provider.is_refunded if hold.call.name == "ship" else self.provider.shipments > 0
+        if has_done_opposite:
+            admin.cancel("fulfil", ORDER, force=True, actor="operator", reason="the order has taken the other path")
+        elif hold.accepting == "stays-parked":
+            admin.retry("fulfil", ORDER, accept_changes="as-new", actor="operator", reason="not in the ledger")
+        else:
+            admin.retry("fulfil", ORDER, accept_changes=True, actor="operator", reason="it is the logged call")
 
     def _declare(self) -> None:
         app = self._app
@@ -174,7 +176,9 @@ class Shop:
         return [intent]
 
     def _send(self) -> str:
+        self.has_called_early |= not self.is_confirmed
         return self.provider.ship(current_attempt().idempotency_key)
 
     def _look_up(self) -> str | None:
+        self.has_called_early |= not self.is_confirmed
         return self.provider.look_up(current_attempt().idempotency_key)

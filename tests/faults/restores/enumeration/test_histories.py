@@ -18,6 +18,13 @@ def test_order_is_shipped_once_or_refunded(kind: Kind, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.route != "intent"], ids=str)
 def test_declined_retry_of_an_attempt_in_the_backup_is_not_shipped(kind: Kind, tmp_path: Path) -> None:
-    history = ("do-nothing", "back-up", "decline", "restore", "confirm")
+    history = ("do-nothing", "back-up", "decline", "restore")
 
     assert run(kind, history, tmp_path).verdict == "right"
+
+
+@pytest.mark.parametrize("guarantee", ["plain", "expiring"])
+def test_interrupted_attempt_in_the_backup_is_not_shipped_after_its_job_gave_up(guarantee: str, tmp_path: Path) -> None:
+    history = ("lose-request", "back-up", "do-nothing", "restore")
+
+    assert run(Kind("lenient-job", guarantee, "authoritative"), history, tmp_path).verdict == "right"
