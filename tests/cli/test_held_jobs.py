@@ -160,6 +160,23 @@ def test_job_whose_replay_diverged_is_not_reported_as_held(held: HeldJobs) -> No
     assert run("jobs", held.location).stdout.count("diverged (held)") == 3
 
 
+def test_held_job_is_still_listed_if_a_direct_call_has_made_its_call_uncertain(held: HeldJobs) -> None:
+    with held.app.override(held.location):
+        held.time_out_refund("7")
+
+    output = run("status", held.location).stdout
+
+    assert "Check the provider: 1 uncertain effect" in output
+    assert "1 job of fulfil at refund" in output
+
+
+def test_resolve_points_to_the_answers_of_a_held_job(held: HeldJobs) -> None:
+    result = run("resolve", held.location, "zoe", "--not-performed", "held", "--reason", "owed")
+
+    assert (result.exit_code != 0, "is held after a restore" in result.stderr) == (True, True)
+    assert statuses(held) == PARKED
+
+
 def test_confirmation_warns_that_a_lost_call_holds_its_family(held: HeldJobs) -> None:
     result = run("store", "confirm-restored", held.location, "--look-up-for", "1d", "--dry-run")
     assert "holds the new calls of its family" in result.stdout

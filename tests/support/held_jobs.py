@@ -4,7 +4,7 @@ import contextlib
 import uuid
 from pathlib import Path
 
-from journal import NotPerformed, current_attempt
+from journal import EffectUncertainError, EffectUnresolvedError, NotPerformed, current_attempt
 from tests.support.restores import Shop
 
 
@@ -28,6 +28,7 @@ class HeldJobs:
         self.app = app = shop.app
         self.location = location
         self.sent = shop.sent
+        self._is_bank_down = False
         parcels: list[str] = []
         self.charges: set[str] = set()
         customers = [f"customer-{number}" for number in range(lost_mails)]
@@ -48,8 +49,10 @@ class HeldJobs:
         def ship(order: str) -> None:
             parcels.append(order)
 
-        @app.effect
+        @app.effect(once_per=lambda order: order)
         def refund(order: str) -> None:
+            if self._is_bank_down:
+                raise TimeoutError
             shop.send("refund")
 
         @app.effect
@@ -94,6 +97,7 @@ class HeldJobs:
             app.recover()
 
         self._notify = notify
+        self._refund = refund
         shop.lose(request)
         shop.sent.clear()
         customers[:] = ["zoe"]
@@ -109,3 +113,11 @@ class HeldJobs:
         """Run a job of `notify` outside the batch."""
         self._notify.submit(customer, id=customer)
         self.app.recover()
+
+    def time_out_refund(self, order: str) -> None:
+        """Call `refund` outside a job, and get no answer, so that the effect becomes uncertain."""
+        self._is_bank_down = True
+        with contextlib.suppress(EffectUnresolvedError):
+            self._refund(order)
+        with contextlib.suppress(EffectUncertainError):
+            self._refund(order)

@@ -82,38 +82,3 @@ def deny(shop: Shop) -> None:
 
 def clear(shop: Shop) -> None:
     shop.j.clear_effect("k", reason="send it again")
-
-
-def hold_refund(shop: Shop, *, has_cleanup: bool = False) -> Callable[[str], None]:
-    """Park job `7` of `fulfil` at a refund, because it had shipped before a restore. Return that effect."""
-    app = shop.app
-
-    @app.effect
-    def send(what: str) -> None:
-        shop.send(what)
-
-    @app.effect(once_per=lambda order: order, on_uncertain="continue")
-    def refund(order: str) -> None:
-        shop.send("refund")
-
-    @app.step
-    def is_in_stock() -> bool:
-        return not shop.sent
-
-    options: dict[str, Any] = {"cleanup": [refund]} if has_cleanup else {}
-
-    @app.handler(**options)
-    def fulfil(_: Placed) -> None:
-        if is_in_stock():
-            send("parcel")
-        else:
-            refund("7")
-
-    def place() -> None:
-        fulfil.submit(Placed(), id="7")
-        app.recover()
-
-    shop.lose(place)
-    shop.j.confirm_restored(logs=shop.logs)
-    place()
-    return refund
