@@ -132,7 +132,8 @@ def test_one_command_serves_concurrent_bookings_with_complete_json_logs(start: C
 
     assert count_charges() == [1] * 32
     lines = [json.loads(line) for line in server.log.read_text().splitlines()]
-    assert [line for line in lines if line["levelname"] != "INFO"] == []
+    warnings = [line["message"].split()[0] for line in lines if line["levelname"] != "INFO"]
+    assert warnings == ["journal_created"]
     audit = cli.run("audit", "logs", "tickets.journal", str(server.log))
     assert audit.exit_code == 0, audit.output
 
