@@ -232,6 +232,48 @@ def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, sha
             assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
 
 
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_job_and_family_survive_each_format(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    app = journal.App(tmp_path / "journal", logger=LOGGERS[shape](file))
+    is_restored = False
+
+    @app.effect(once_per=lambda what: what)  # Only the other fields name the job.
+    def send(what: str) -> None:
+        pass
+
+    @app.handler
+    def child(name: str) -> None:
+        send(f"{name} refund" if is_restored else f"{name} parcel")
+
+    @app.handler
+    def order(name: str) -> None:
+        if is_restored:
+            send("refund")
+        else:
+            child.submit(name, id=name)
+
+    @app.handler
+    def batch(name: str) -> None:
+        child.submit(name, id=name)
+
+    with contextlib.closing(app):
+        app.journal.backup(tmp_path / "backup")
+        order.submit("same family", id="same family")
+        child.submit("same job", id="same job")
+        app.recover()
+        log = tmp_path / "log"
+        log.write_text(file.getvalue(), encoding="utf-8")
+        is_restored = True
+        with app.override(tmp_path / "backup"):
+            app.journal.confirm_restored(logs=[log])
+            order.submit("same family", id="same family")
+            batch.submit("same job", id="batch")  # Its child had another family.
+            app.recover()
+            held = {job.id: job.reason for job in app.jobs(status="parked")}
+            assert held == {"same family": "diverged", "same job": "diverged"}
+
+
 CONTROL_KEYS: list[Any] = [
     "mail:a\x1b[0mb",
     "mail:a\nb",
