@@ -8,16 +8,17 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, NotPerformed, Retry, current_attempt
+from journal import Accepted, Cancelled, NotPerformed, Retry, current_attempt
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
 from journal._core.jobs.services import holds as hold_service
-from journal._store import HOLD_NOTICES, LOST_GROUPS
+from journal._store import HOLD_NOTICES, LOST_GROUPS, scan_all
 from journal.admin import Admin, Applied
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
+from tests.support.threads import wait_until
 
-BY = {"actor": "ann", "reason": "checked"}
+BY: dict[str, Any] = {"actor": "ann", "reason": "checked"}
 
 
 class Provider:
@@ -126,7 +127,10 @@ def test_child_does_not_refund_what_its_parent_shipped(shop: Shop, provider: Pro
     give_up = provider.handler("give_up", lambda _: [(refund, "7")])
 
     def order(_: Placed) -> None:
-        give_up.submit(Placed(), id="7") if shop.sent else ship("7")
+        if shop.sent:
+            give_up.submit(Placed(), id="7")
+        else:
+            ship("7")
 
     async def order_async(_: Placed) -> None:
         await (give_up.submit_async(Placed(), id="7") if shop.sent else ship("7"))
@@ -204,8 +208,31 @@ def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop) -> No
     count = BATCH_JOBS + 2
     assert place(shop, *map(str, range(count))) == ["parked"] * count
     assert place(shop, "ship") == ["completed"] * (count + 1)
-    store = shop.app._opener.get().ctx.store
-    assert (store.count(HOLD_NOTICES), store.count(LOST_GROUPS)) == (0, 0)
+    assert [*scan_all(shop.j._store, HOLD_NOTICES), *scan_all(shop.j._store, LOST_GROUPS)] == []
+
+
+def test_attempt_that_is_held_after_its_lookup_keeps_no_slot(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    ship = provider.effect("ship", limit=shop.app.limit("carrier", concurrency=1))
+    provider.react(lambda op_id: [(ship, op_id)])
+    provider.failures.append(TimeoutError())
+
+    def time_out_and_ship() -> None:
+        shop.j.append("order", Placed(), op_id="first")
+        shop.app.recover()
+        shop.j.append("order", Placed(), op_id="second")
+
+    lose(shop, time_out_and_ship)
+    assert place(shop, "first") == ["parked"]
+    assert (place(shop, "second"), shop.sent) == (["completed"] * 2, ["ship second", "ship first"])
+
+
+def test_background_worker_resumes_a_held_job(shop: Shop) -> None:
+    lose_shipment(Provider(shop, is_async=False))
+    place(shop, "new")
+    with shop.app.worker():
+        shop.j.append("order", Placed(), op_id="ship")
+        wait_until(lambda: "refund new" in shop.sent)
 
 
 # Branches
@@ -276,12 +303,44 @@ def test_forced_cancellation_declines_the_call_and_releases_no_other_job(shop: S
     assert (work(shop), shop.sent) == (["cancelled", "parked"], ["ship 7"])
 
 
+def test_plain_cancellation_starts_the_cleanup_whose_effects_are_held(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    ship, mail, refund = map(provider.effect, ["ship", "mail", "refund"])
+
+    def order(_: Placed) -> None:
+        try:
+            (mail if shop.sent else ship)("7")
+        except Cancelled:
+            refund("7")
+            raise
+
+    handler: Any = shop.app.handler(name="order", cleanup=[refund])(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    job = handler.submit(Placed(), id="7")
+    work(shop)
+    job.cancel()
+    assert work(shop) == ["parked"]
+    job.cancel(force=True)
+    assert (work(shop), shop.sent) == (["cancelled"], ["ship 7"])
+
+
+def test_erasure_removes_the_arguments_of_a_declined_call(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    ship, refund = provider.effect("ship"), provider.effect("refund")
+    order = provider.handler("order", lambda _: [(refund, "ann@example.com") if shop.sent else (ship, "7")])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    job = order.submit(Placed(), id="7")
+    work(shop)
+    job.cancel(force=True)
+    assert "ann@example.com" in repr(shop.j._store.read_log(0, 1000))
+    Admin(shop.j).erase("order", "7", **BY)
+    assert "ann@example.com" not in repr(shop.j._store.read_log(0, 1000))
+
+
 # accept_changes=True
 
 
-def test_accepted_call_takes_the_equal_logged_call_of_its_job_or_else_the_oldest(
-    shop: Shop, provider: Provider
-) -> None:
+def test_accepted_call_takes_the_oldest_logged_call_of_its_function(shop: Shop, provider: Provider) -> None:
     mail = provider.effect("mail")
     texts = ["a", "b"]
     order = provider.handler("order", lambda _: [(mail, text) for text in texts])
@@ -294,6 +353,19 @@ def test_accepted_call_takes_the_equal_logged_call_of_its_job_or_else_the_oldest
     assert (work(shop), shop.sent) == (["completed"], ["mail a", "mail b"])
     assert job.result() == ["mail a", "mail b"]
     assert not list(shop.j.verify(deep=True))
+
+
+def test_accepted_call_prefers_a_logged_call_with_equal_arguments(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    mail = provider.effect("mail")
+    texts = {"first": "a", "second": "b"}
+    provider.react(lambda op_id: [(mail, texts[op_id])])
+    lose(shop, lambda: place(shop, "first", "second"))
+    texts["first"] = "b"
+    place(shop, "first")
+    assert answer(shop, "first", True)
+    work(shop)
+    assert [job.result for job in shop.app.jobs()] == [["mail b"]]
 
 
 def test_accepted_call_keeps_the_logged_key_in_later_replays(shop: Shop) -> None:
@@ -406,6 +478,18 @@ def test_next_restore_holds_a_released_family_again(shop: Shop, provider: Provid
     assert answer(shop, "first", "as-new")
     lose(shop, lambda: place(shop, "second"))
     assert place(shop, "third") == ["completed", "parked"]
+
+
+def test_next_restore_holds_a_released_family_if_a_logged_call_was_attempted_again(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    ship, refund = provider.effect("ship", idempotent=True), provider.effect("refund")
+    provider.react(lambda op_id: [(ship if op_id == "ship" else refund, op_id)])
+    provider.failures.append(TimeoutError())
+    lose(shop, lambda: shop.j.append("order", Placed(), op_id="ship"))
+    place(shop, "first")
+    assert answer(shop, "first", "as-new")
+    lose(shop, lambda: place(shop, "ship"))
+    assert place(shop, "second") == ["completed", "parked"]
 
 
 def test_as_new_does_not_apply_after_the_next_restore(shop: Shop, provider: Provider) -> None:

@@ -287,6 +287,17 @@ def test_open_effect_is_no_longer_lost_once_its_lookup_finds_it(shop: Shop) -> N
     assert lost_effects(shop) == 0
 
 
+def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -> None:
+    def read_logs_and_find(_: object) -> str:
+        shop.j.confirm_restored(logs=shop.logs)
+        return "found"
+
+    shop.lose(lambda: send(shop))
+    shop.j.confirm_restored(trust_lookups=True)
+    shop.j.effect("k", run=shop.send, reconcile=read_logs_and_find)
+    assert (outcome(shop), lost_effects(shop)) == ("found", 0)
+
+
 @pytest.mark.parametrize("key", ["k", ("mail", 7)], ids=str)
 def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> None:
     shop.lose(lambda: shop.j.effect(key, run=shop.send))

@@ -15,7 +15,7 @@ import pytest
 import journal
 from journal import Accepted, Intent, NotPerformed, Uncertain
 from journal._core.effects import lost, lost_rows
-from journal._store import LOST, LOST_GROUPS, RESTORED_KEY
+from journal._store import CONFIRMATIONS_KEY, HOLD_NOTICES, LOST, LOST_GROUPS, RESTORED_KEY
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
@@ -426,7 +426,9 @@ def test_journal_that_was_never_restored_reads_nothing_about_restores(shop: Shop
     keys += [call.args[0] for call in scan.call_args_list]
     assert shop.sent == ["in a job", "direct"]
     assert keys
-    assert [key for key in keys if key.startswith((RESTORED_KEY, LOST, LOST_GROUPS))] == []
+    assert [
+        key for key in keys if key.startswith((RESTORED_KEY, CONFIRMATIONS_KEY, HOLD_NOTICES, LOST, LOST_GROUPS))
+    ] == []
 
 
 def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
