@@ -129,7 +129,7 @@ def test_bulk_action_skips_what_changed_after_the_dry_run(collector: Collector, 
 
     result = command(f"cancel --all --label customer=ann --at {preview['position']} --reason closed --json", 1)
 
-    assert (preview["count"], json.loads(result.stdout)) == (2, {"changed": 1, "skipped": 1})
+    assert (preview["count"], json.loads(result.stdout)) == (2, {"changed": 1, "skipped": 1, "held": 0})
     assert collector.statuses() == {"a": "pending", "b": "cancelled", "c": "parked"}
 
 
