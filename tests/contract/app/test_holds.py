@@ -355,6 +355,45 @@ def test_accepted_call_takes_the_oldest_logged_call_of_its_function(shop: Shop, 
     assert not list(shop.j.verify(deep=True))
 
 
+@pytest.mark.parametrize("idempotent", [False, 30], ids=["at-most-once", "expired"])
+def test_accepted_call_with_other_arguments_does_not_run_if_a_lookup_by_them_finds_nothing(
+    shop: Shop, provider: Provider, idempotent: Any
+) -> None:
+    def send(reference: str) -> str:
+        return shop.send(reference)
+
+    def find(reference: str) -> str:
+        if reference not in shop.sent:
+            raise NotPerformed("unknown reference")
+        return reference
+
+    async def send_async(reference: str) -> str:
+        return send(reference)
+
+    async def find_async(reference: str) -> str:
+        return find(reference)
+
+    declare = shop.app.effect(name="charge", idempotent=idempotent)
+    charge: Any = declare(send_async if provider.is_async else send)
+    charge.reconcile(find_async if provider.is_async else find)
+    references = ["first"]
+    order = provider.handler("order", lambda _: [(charge, references[-1])])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    references.append("second")
+    job = order.submit(Placed(), id="7")
+    work(shop)
+
+    assert job.retry(accept_changes=True)
+
+    assert (work(shop), shop.sent) == (["parked"], ["first"])
+    (record,) = shop.j.effects(phase="uncertain")
+    assert record.reason == "result-lost"
+    shop.j.resolve(
+        record.key, NotPerformed("the charge was reversed"), expected_position=record.position, reason="checked"
+    )
+    assert (work(shop), shop.sent) == (["completed"], ["first", "second"])
+
+
 def test_accepted_call_prefers_a_logged_call_with_equal_arguments(shop: Shop) -> None:
     provider = Provider(shop, is_async=False)
     mail = provider.effect("mail")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from journal._codec import logged_calls
+from journal._codec.keys import decode_key
 from journal._core.effects import holds
 from journal._core.effects.calls import EffectCall
 from journal._core.jobs.running.blocking import block
@@ -13,7 +14,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import describe_call
 from journal._core.requests import Read, Steps, Suspended
 from journal._format.job_index import Topic
-from journal._format.records import IDEMPOTENT, CallRecord, Hold
+from journal._format.records import IDEMPOTENT, CallRecord, Hold, JobRecord
 
 
 class AttemptHeld(Suspended):
@@ -38,6 +39,17 @@ def wait_while_held(
         yield from block(execution, open_call, wait)
     if was_held:  # Otherwise the call may be blocked by a limit.
         execution.replay.unblock(open_call)
+
+
+def has_other_arguments(job: JobRecord, key: bytes) -> bool:
+    """Return whether an operator has given an encoded key to a call whose arguments differ from those that it names."""
+    for answer in job.hold_answers:
+        if answer.used_key == key:
+            made = logged_calls.function_and_arguments(decode_key(answer.key))
+            logged = logged_calls.function_and_arguments(decode_key(key))
+            if made != logged:
+                return True
+    return False
 
 
 def _read_hold(
