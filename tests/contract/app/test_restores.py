@@ -82,7 +82,7 @@ def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Sh
     shop.lose(lambda: recover(shop.send))
     shop.j.confirm_restored(logs=shop.logs)
 
-    assert recover(shop.send).stopped.reason == "uncertain"
+    assert "(uncertain)" in str(recover(shop.send).stopped)
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
     deny(shop)
     assert recover(shop.send).ran == 1

@@ -173,6 +173,8 @@ def test_recover_reuses_recorded_results_and_stops_at_an_interrupted_effect(shop
 
     stop = shop.j.recover(0, intents=lambda _: intents).stopped
 
+    assert stop is not None
+    assert isinstance(stop.error, EffectUnresolvedError)
     assert (stop.key, stop.reason, stop.error.reason) == ("open", "unresolved", "restored")
     assert (shop.sent, send.count) == (["mail"], 1)
 
@@ -217,6 +219,8 @@ def test_next_intent_is_not_recorded_with_the_outcome_of_an_effect_that_ran_thro
 
         settled = j.recover(0, intents=lambda _: intents)
 
+    assert settled.stopped is not None
+    assert isinstance(settled.stopped.error, EffectUnresolvedError)
     assert (settled.ran, settled.stopped.error.reason, send.count) == (1, "restored", 0)
 
 

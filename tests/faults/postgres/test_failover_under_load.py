@@ -77,7 +77,12 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
 
 def poll(condition: Callable[[], object]) -> None:
     """Wait for a condition, and leave the processor to the workers."""
-    wait_until(lambda: condition() or time.sleep(POLL_SECONDS))
+
+    def check() -> object:
+        time.sleep(POLL_SECONDS)
+        return condition()
+
+    wait_until(check)
 
 
 def have_ended(provider: Provider, orders: list[Order]) -> bool:
@@ -112,8 +117,10 @@ def operate(app: App, provider: Provider, decisions: Counter[str]) -> bool:
         deliveries = provider.deliveries()
         if job.reason == "uncertain":
             outcome = Accepted(action) if deliveries[action, order] else NotPerformed("checked")
+            assert job.key is not None
             record = app.journal.record(job.key)
-            admin.resolve(job.key, outcome, expected_position=record.position, **BY)
+            assert record is not None
+            admin.resolve(record.key, outcome, expected_position=record.position, **BY)
             decisions["resolved"] += 1
         elif deliveries[OPPOSITES[action], order]:
             admin.cancel(job.handler, job.id, force=True, **BY)
