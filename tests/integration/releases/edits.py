@@ -51,5 +51,13 @@ EDITS: dict[str, list[Edit]] = {
         ),
         Edit("service.py", "@app.handler(on=Order.Created,", "@app.reaction(Order.Created,"),
         Edit("service.py", "@app.handler(on=Confirmed | Closed,", "@app.reaction(Confirmed | Closed,"),
+        # The operator answers the held job, and then resolves the logged call that it has taken.
+        Edit(
+            "window.py",
+            '    for job in list(app.jobs(status="parked")):',
+            '    call.job("blind changed").retry(accept_changes=True)\n'
+            "    fast_forward(app, clock, until=60)\n"
+            '    for job in list(app.jobs(status="parked")):',
+        ),
     ],
 }

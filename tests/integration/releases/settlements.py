@@ -94,6 +94,13 @@ def expect_no_held_records(expected: Expected) -> None:
     expected.report["result"]["fulfil/late"] = "diverged"
 
 
+def expect_logged_key(expected: Expected) -> None:
+    """Expect the call with a changed argument under the key of the logged call."""
+    effects, call = expected.report["after"]["effects"], ("call", 1, "blind changed", "blind")
+    effects[str((*call, "363258168372d513", 1))] = effects.pop(str((*call, "58517f1406074af8", 1)))
+    expected.report["result"]["uncertain"]["blind changed"] = ["result-lost", None]
+
+
 RETIRED_ORDER = Settlement("  order\n", retire_order, expect_no_order)
 
 SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
@@ -108,3 +115,6 @@ SETTLEMENTS: dict[tuple[str, str], list[Settlement]] = {
     ],
 }
 """By the release and name of a fixture."""
+
+ADJUSTMENTS: dict[tuple[str, str], Callable[[Expected], None]] = {("v0.7", "window"): expect_logged_key}
+"""For the fixtures that need no settlement, but whose edited program has other results."""

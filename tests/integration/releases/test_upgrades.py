@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.integration.releases.edits import EDITS, RENAMES
-from tests.integration.releases.settlements import SETTLEMENTS, Expected
+from tests.integration.releases.settlements import ADJUSTMENTS, SETTLEMENTS, Expected
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
@@ -70,6 +70,8 @@ def test_migrated_journal_finishes_as_it_does_without_an_upgrade(
             assert settlement.item in refusal.output
             settlement.settle(old_version, location, tmp_path)
             settlement.adjust(expected)
+    if adjust := ADJUSTMENTS.get((fixture.release, fixture.name)):
+        adjust(expected)
 
     if fixture.name != "backup":  # The restore has migrated it.
         run_command("store", "migrate", location)
