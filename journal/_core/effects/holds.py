@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from journal import _store
 from journal._codec import logged_calls
 from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
-from journal._core.effects import ledger, lost, lost_rows
-from journal._format.records import Hold, HoldAnswer, LostRow, RestoredRow
+from journal._core.effects import ledger, lost_rows
+from journal._core.effects.reading import read_events
+from journal._format.records import INTENT, UNCERTAIN, EffectEntry, Hold, HoldAnswer, LostRow, RestoredRow
 from journal.errors import Key
-from recovery.restores import Accepting, Candidate, HoldFacts, choose_logged_call, may_be_held, plan_accepting
+from recovery.restores import DOUBTS, Accepting, Candidate, HoldFacts, choose_logged_call, may_be_held, plan_accepting
 
 _NAMED_MAX: Final = 3
 """How many logged calls the error of a held job names. Its details list them all."""
@@ -206,16 +207,23 @@ class _HeldCall:
     def read_facts(self) -> HoldFacts:
         state = ledger.read_effect(self._reader, self.hold.key)
         logged = self._attempt
-        head = self._mark.head if self._mark else 0
+        entries = self._entries_since_restore(state)
+        has_logged_outcome = logged is not None and (logged.outcome == "succeeded" or bool(logged.failure))
+        has_lost_result = "result-lost" in map(_doubt, entries)  # That record has replaced the row of a logged success.
         return HoldFacts(
             is_final=state is not None and ledger.is_final(state.record),
-            has_logged_outcome=logged is not None and (logged.outcome == "succeeded" or bool(logged.failure)),
+            has_logged_outcome=has_logged_outcome or has_lost_result,
             has_earlier_attempt=state is not None or logged is not None,
             may_have_happened=ledger.is_open(state) or (logged is not None and logged.may_have_happened),
-            has_attempt_since_restore=lost.was_attempted(self._reader, state, after=head),
+            has_attempt_since_restore=_has_run(entries),
             is_idempotent=self.hold.is_idempotent,
             keeps_key=self.hold.keeps_key,
         )
+
+    def _entries_since_restore(self, state: ledger.State | None) -> list[EffectEntry]:
+        if state is None or self._mark is None:
+            return []
+        return [row.record for row in read_events(self._reader, state) if row.position > self._mark.head]
 
     def describe(self, row: LostRow) -> HoldingCall:
         key = logged_calls.logged_key(row)
@@ -246,3 +254,18 @@ class _HeldCall:
             has_same_function=function == self.hold.name,
             is_equal=call.is_equal,
         )
+
+
+def _has_run(entries: list[EffectEntry]) -> bool:
+    """Return whether some records of an effect, with the newest first, show that its function was started."""
+    is_before_doubt = False
+    for entry in entries:
+        if entry.phase is INTENT and not is_before_doubt:
+            return True
+        is_before_doubt = _doubt(entry) is not None  # A probe records an intent with its doubt, although nothing runs.
+    return False
+
+
+def _doubt(entry: EffectEntry) -> str | None:
+    """Return the reason for which a restore has made an effect uncertain, if this record shows one."""
+    return entry.reason if entry.phase is UNCERTAIN and entry.reason in DOUBTS else None

@@ -184,6 +184,51 @@ def test_job_is_held_by_its_own_logged_call_after_the_window(shop: Shop, provide
     assert (work(shop), shop.sent) == (["parked"], ["ship 7"])
 
 
+@pytest.mark.parametrize("decision", ["resolve", "clear"])
+@pytest.mark.parametrize("history", ["attempt-lost", "uncertain-in-backup"])
+def test_effect_that_an_operator_lets_run_again_is_held(shop: Shop, history: str, decision: str) -> None:
+    @shop.app.effect
+    def ship(order: str) -> str:
+        if "refund 7" in shop.sent:
+            return shop.send(f"ship {order}")
+        raise TimeoutError
+
+    provider = Provider(shop, is_async=False)
+    refund = provider.effect("refund")
+    provider.react(lambda op_id: [(ship if op_id == "ship" else refund, "7")])
+    if history == "uncertain-in-backup":
+        place(shop, "ship")
+    lose(shop, lambda: [place(shop, "ship"), place(shop, "refund")])
+    assert place(shop, "ship") == ["parked"]
+
+    (record,) = shop.j.effects()
+    assert record.phase == "uncertain"
+    if decision == "resolve":
+        shop.j.resolve(record.key, NotPerformed("no parcel"), expected_position=record.position, reason="checked")
+    else:
+        shop.j.clear_effect(record.key, reason="checked")
+
+    assert (work(shop), shop.sent) == (["parked"], ["refund 7"])
+    assert answer(shop, "ship", "as-new")
+    assert (work(shop), shop.sent) == (["completed"], ["refund 7", "ship 7"])
+
+
+def test_logged_success_that_an_operator_lets_run_again_is_not_held(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    save = shop.app.effect(name="save")(shop.send)
+    mail = provider.effect("mail")
+    order = provider.handler("order", lambda _: [(save, "row"), (mail, "7")])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    order.submit(Placed(), id="7")
+    work(shop)
+
+    (record,) = shop.j.effects()
+    lost_row = NotPerformed("its database was restored too")
+    shop.j.resolve(record.key, lost_row, expected_position=record.position, reason="checked")
+
+    assert (work(shop), shop.sent) == (["completed"], ["row", "mail 7", "row"])
+
+
 def test_hold_that_ends_just_before_the_job_is_parked_does_not_park_it(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
