@@ -322,6 +322,44 @@ def test_held_job_parks_beside_a_wait_and_resumes_with_its_message(shop: Shop) -
     assert (work(shop), shop.sent) == (["completed"], ["ship 7", "mail 7"])
 
 
+@pytest.mark.parametrize("delay", ["sleep", "limit", "pause"])
+def test_held_job_resumes_when_its_other_branch_can_go_on(shop: Shop, delay: str) -> None:
+    provider = Provider(shop, is_async=True)
+    ship, mail = provider.effect("ship"), provider.effect("mail")
+    is_restored = False
+
+    @shop.app.effect(name="weigh", idempotent=True, limit=shop.app.limit("scales", rate=(1, 3600)))
+    async def weigh(order: str) -> str:
+        return order
+
+    async def ship_later() -> None:
+        if delay == "sleep":
+            await shop.app.sleep_async("packing", 3600)
+        else:
+            await weigh("7")
+        await ship("7")
+
+    async def order(_: Placed) -> None:
+        await asyncio.gather(ship_later(), *([mail("7")] if is_restored else []))
+
+    handler: Any = shop.app.handler(name="order")(order)
+    other = provider.handler("other", lambda _: [(weigh, "8")])
+    lose(shop, lambda: [handler.submit(Placed(), id="7"), work(shop)])
+    is_restored = True
+    if delay == "limit":
+        other.submit(Placed(), id="8")
+        shop.app.recover()
+    if delay == "pause":
+        Admin(shop.j).pause("effect", "weigh", **BY)
+    job = handler.submit(Placed(), id="7")
+    assert shop.app.recover().parked == 1
+
+    if delay == "pause":
+        Admin(shop.j).resume("effect", "weigh", **BY)
+    work(shop)
+    assert (job.info().status, shop.sent[-1]) == ("completed", "mail 7")
+
+
 def test_job_does_not_complete_while_a_task_of_it_is_held(shop: Shop) -> None:
     provider = Provider(shop, is_async=True)
     ship, refund = provider.effect("ship"), provider.effect("refund")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
@@ -15,7 +15,6 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import diverge
 from journal._core.requests import Block, LetTasksRun, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
-from journal._format.records import Hold
 from journal._store import Reader
 
 _YIELD_CALLS_MIN: Final = 32
@@ -82,31 +81,32 @@ def _suspend(execution: Execution) -> Suspended:
     waits = sorted(execution.replay.blocked.copy().values(), key=lambda wait: wait.due_at or math.inf)
     if not waits:  # The caller was cancelled.
         return Suspended()
+    conditions = _wake_conditions(waits)
     for wait in waits:
-        if wait.hold is not None:
-            return _park_held(execution, wait.hold, wait.error, waits)
+        if hold := wait.hold:  # Another branch may go on to make a logged call, so its wait wakes the job too.
+            return execution.park("diverged", RuntimeError(wait.error), hold=hold, effect=hold.key, **conditions)
     shown = next((wait for wait in waits if wait.reason != "sleep"), waits[0])
-    limited = [wait for wait in waits if wait.reason == "limit"]
-    awaited_limits = {wait.awaited_limits for wait in limited}
     return execution.wait(
         shown.reason,
         wait=shown.name,
-        due_at=waits[0].due_at,
-        topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
         gather=shown.gather if len(waits) == 1 else None,
         # `SLEEPERS` is in the order of time, so it cannot serve priorities.
         is_sleeper=shown.reason == "sleep" and not (execution.handler.priority or execution.job.priority),
         yields_for=_yields_for(execution, waits),
-        awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
-        limited_since=min((wait.limited_since for wait in limited), default=0),
+        **conditions,
     )
 
 
-def _park_held(execution: Execution, hold: Hold, error: str, waits: list[Wait]) -> Suspended:
-    """Park a held job. A message or a job that another branch waits for may lead to a logged call, so it wakes it too."""
-    kinds = (Topic.HOLD, Topic.EVENT, Topic.JOB)
-    wanted = dict.fromkeys(topic for wait in waits for topic in wait.topics if topic.startswith(kinds))
-    return execution.park("diverged", RuntimeError(error), hold=hold, effect=hold.key, topics=tuple(wanted))
+def _wake_conditions(waits: list[Wait]) -> dict[str, Any]:
+    """Return the fields of an `Ending` that wake the job once any wait is over. `waits` has the earliest deadline first."""
+    limited = [wait for wait in waits if wait.reason == "limit"]
+    awaited_limits = {wait.awaited_limits for wait in limited}
+    return {
+        "due_at": waits[0].due_at,
+        "topics": tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
+        "awaited_limits": awaited_limits.pop() if len(awaited_limits) == 1 else (),
+        "limited_since": min((wait.limited_since for wait in limited), default=0),
+    }
 
 
 def _yields_for(execution: Execution, waits: list[Wait]) -> int:

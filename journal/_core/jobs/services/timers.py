@@ -34,7 +34,7 @@ def fire_timers(app: AppContext) -> Steps[None]:
             yield Decision(partial(_release_order, row, now))
         elif record.place == "checking" and (record.due_at is None or record.due_at > now):
             yield from _check_sources(row, now)
-        elif record.place == "behind":
+        elif record.place == "behind" or record.status == "parked":  # A held job keeps its other branches' deadline.
             writes.append(change(row, "wake", now))
         else:
             ready = {"ready_at": record.due_at, "ready_after": row.position}
