@@ -35,7 +35,7 @@ def print_hold(job: JobInfo, hold: Hold, path: str, *, is_summary: bool) -> None
     # The position keeps a repeated command from answering for the job's next held call.
     pinned = f"{target} --at {job.position}"
     if hold.accepting == "resumes":
-        print_prose("Its hold has ended or changed. A worker runs the job again, and so does this command:", indent)
+        print_prose("Its hold has ended or changed. If no worker resumes the job, retry it:", indent)
         common.print_line(f"{indent}journal retry {pinned} --reason 'hold has ended'")
         return
 

@@ -8,10 +8,12 @@ import pytest
 from prometheus_client import CollectorRegistry
 from typer.testing import Result
 
+from journal import EffectUncertainError, Retry
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.held_jobs import HeldJobs
+from tests.support.restores import Shop
 
 pytestmark = pytest.mark.slow
 
@@ -168,6 +170,47 @@ def test_held_job_is_still_listed_if_a_direct_call_has_made_its_call_uncertain(h
 
     assert "Check the provider: 1 uncertain effect" in output
     assert "1 job of fulfil at refund" in output
+
+
+def test_printed_retry_resumes_a_job_whose_call_another_caller_has_made(held: HeldJobs) -> None:
+    with held.app.override(held.location):
+        held.refund_directly("7")
+
+    output = run("status", held.location).stdout
+
+    assert "Its hold has ended or changed" in output
+    assert run_printed(held, output, "fulfil", "hold has ended").exit_code == 0
+    assert (statuses(held), held.sent) == (PARKED | {"fulfil": "completed"}, ["refund"])
+
+
+def test_show_explains_that_accepting_sends_an_idempotent_call_again(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [tmp_path / "copy"])
+
+        @shop.app.effect(idempotent=True, retry=Retry(attempts=1), on_exhausted="raise", on_uncertain="raise")
+        def ship(_order: str) -> None:
+            raise TimeoutError
+
+        @shop.app.effect
+        def refund(_order: str) -> None:
+            pass
+
+        @shop.app.handler
+        def fulfil(order: str) -> None:
+            try:
+                ship(order)
+            except EffectUncertainError:
+                refund(order)
+
+        fulfil.submit("7", id="7")
+        shop.lose(shop.app.recover)
+        shop.j.confirm_restored(logs=shop.logs)
+        shop.app.recover()
+
+    output = run("show", shop.location, "7").stdout
+
+    assert "so it is sent again under its own key" in " ".join(output.split())
+    assert len(printed(output, "fulfil", "--accept-changes")) == 1
 
 
 def test_resolve_points_to_the_answers_of_a_held_job(held: HeldJobs) -> None:

@@ -114,6 +114,10 @@ class HeldJobs:
         self._notify.submit(customer, id=customer)
         self.app.recover()
 
+    def refund_directly(self, order: str) -> None:
+        """Call `refund` outside a job."""
+        self._refund(order)
+
     def time_out_refund(self, order: str) -> None:
         """Call `refund` outside a job, and get no answer, so that the effect becomes uncertain."""
         self._is_bank_down = True

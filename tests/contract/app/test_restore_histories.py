@@ -15,6 +15,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Uncertain
+from journal._core.reports.holds import describe_logged
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 
@@ -455,6 +456,10 @@ def test_call_that_version_0_7_held_is_held_again_without_the_call_that_took_its
         log.write_text("".join(json.dumps({**lines[n], **common, "position": position + n}) + "\n" for n in numbers))
         shop.j.confirm_restored(logs=[log])
     shop.app.recover()
+    hold = Admin(shop.j).job("checkout", "7").hold
+    assert hold is not None
+    (logged,) = hold.logged_calls
+    assert describe_logged(logged).startswith("was held after an earlier restore, and did not run, in this job")
     assert not job.retry(accept_changes=True)
     assert job.retry(accept_changes="as-new")
     assert shop.sent == []

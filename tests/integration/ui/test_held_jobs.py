@@ -69,6 +69,19 @@ def test_page_lists_all_calls_that_hold_the_job_now(page: Page, held: HeldJobs, 
     expect(calls).to_have_count(6)
 
 
+def test_page_offers_a_retry_once_another_caller_has_made_the_held_call(page: Page, held: HeldJobs, url: str) -> None:
+    held.refund_directly("7")
+    page.goto(f"{url}job?handler=fulfil&id=7")
+    expect(page.get_by_text("hold has ended or changed")).to_be_visible()
+
+    page.get_by_label("Retry").check()
+    page.get_by_label("Reason").fill("refunded by hand")
+    page.get_by_role("button", name="Apply").click()
+
+    expect(page.get_by_role("status")).to_be_visible()
+    assert held.statuses()["fulfil"] == "completed"
+
+
 @pytest.mark.parametrize("path, button", [("jobs?status=parked", "Retry selected"), ("bulk?action=retry", "Retry 3")])
 def test_accepting_many_jobs_reports_those_that_stay_parked(
     page: Page, held: HeldJobs, url: str, path: str, button: str
