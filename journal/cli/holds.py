@@ -25,7 +25,7 @@ _COMMANDS: Final = {
 def print_hold(job: JobInfo, hold: Hold, path: str, *, is_summary: bool) -> None:
     """Print the held call, the logged calls that hold it, and the answers. `path` is quoted for the shell."""
     indent = "    " if is_summary else ""
-    target = f"{path} {shlex.quote(common.format_key(job.id))} --handler {shlex.quote(job.handler)}"
+    target = _target(path, job.handler, job.id)
     if is_summary or hold.call.arguments is None:
         call = format_call(hold.call.name, hold.call.arguments)
     else:
@@ -55,5 +55,21 @@ def print_hold(job: JobInfo, hold: Hold, path: str, *, is_summary: bool) -> None
         common.print_line(f"{indent}{number}. {answer.title}")
         print_prose(answer.condition, f"{indent}   ")
         print_prose(answer.consequence, f"{indent}   ")
+        if answer.action == "as-new":
+            _print_released(hold, path, f"{indent}     ")
         if answer.is_possible:
             common.print_line(f"{indent}   {_COMMANDS[answer.action].format(job=pinned)}")
+
+
+def _print_released(hold: Hold, path: str, indent: str) -> None:
+    """Print the calls of the other jobs that `--as-new` would release."""
+    for job in hold.released_jobs:
+        common.print_line(f"{indent}{format_call(job.call.name, job.call.arguments)}")
+        common.print_line(f"{indent}  journal show {_target(path, job.handler, job.id)}")
+    if omitted := sum(hold.released_counts.values()) - len(hold.released_jobs):
+        common.print_line(f"{indent}and {omitted:,} more, among: journal jobs {path} --status parked")
+
+
+def _target(path: str, handler: str, job_id: str) -> str:
+    """Return the arguments that select a job in a command."""
+    return f"{path} {shlex.quote(common.format_key(job_id))} --handler {shlex.quote(handler)}"

@@ -1,7 +1,9 @@
 """Deciding the jobs that are held after a restore, with the commands that `status` and `show` print."""
 
+import json
+import re
 import shlex
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.held_jobs import HeldJobs
+from tests.support.order_desk import Order, OrderDesk, Setup
 from tests.support.restores import Shop
 
 pytestmark = pytest.mark.slow
@@ -83,6 +86,45 @@ def test_show_lists_all_calls_that_hold_the_job_now(held: HeldJobs) -> None:
     output = run("show", held.location, "zoe").stdout
     listing = output[output.index("Held call") :]
     assert ("Held by 6 calls" in listing, "customer-0" in listing) == (True, False)
+
+
+def hold_family(folder: Path, *orders: Order) -> Path:
+    """Hold the orders behind a lost shipment to ann, and return the journal's location."""
+    location = folder / "copy"
+    with closing(OrderDesk.after_losing(Setup(folder, "children"), [Order("lost", "ship", "ann")], location)) as desk:
+        desk.place(*orders)
+    return location
+
+
+def test_show_and_status_list_the_other_jobs_that_as_new_would_release(tmp_path: Path) -> None:
+    location = hold_family(
+        tmp_path,
+        Order("new", "ship", "bob"),
+        Order("next", "ship", "eve"),
+        Order("equal", "ship", "ann"),  # This stays held, because it equals the logged call.
+        Order("lost", "refund", "zoe"),  # This stays held by its own logged call.
+        Order("guilty", "refund", "ann"),
+    )
+
+    for output in (run("show", location, "new").stdout, run("status", location).stdout):
+        text = " ".join(output.split())
+        _, listing = text.split("It also releases 2 other held jobs (1 at refund, 1 at ship). ")
+        listing, _ = listing.split("--as-new", 1)
+        assert listing.startswith("If one of those calls must not run, decide its job first.")
+        assert re.findall(r'(\w+)\(\w+="(\w+)"\) journal show \S+ (\w+)', listing) == [
+            ("refund", "ann", "guilty"),
+            ("ship", "eve", "next"),
+        ]
+
+
+def test_large_family_is_counted_and_does_not_hide_a_call_of_another_function(tmp_path: Path) -> None:
+    shipments = [Order(f"new-{number}", "ship", f"customer-{number}") for number in range(51)]
+    location = hold_family(tmp_path, *shipments, Order("guilty", "refund", "ann"))
+
+    text = " ".join(run("show", location, "new-0").stdout.split())
+
+    assert "releases up to 51 other held jobs (1 at refund, 50 at ship)" in text
+    assert ("guilty --handler fulfil" in text, "and 46 more" in text) == (True, True)
 
 
 def test_json_names_the_logged_call_that_accepting_would_take(held: HeldJobs) -> None:
@@ -218,6 +260,37 @@ def test_resolve_points_to_the_answers_of_a_held_job(held: HeldJobs) -> None:
 
     assert (result.exit_code != 0, "is held after a restore" in result.stderr) == (True, True)
     assert statuses(held) == PARKED
+
+
+def test_resolve_explains_that_a_held_call_has_no_record(held: HeldJobs) -> None:
+    (detail,) = run_json("show", held.location, "zoe")
+    key = json.dumps(detail["hold"]["call"]["key"])
+
+    result = run("resolve", held.location, key, "--not-performed", "held", "--reason", "owed")
+
+    assert (result.exit_code != 0, "held after a restore has no record" in result.stderr) == (True, True)
+
+
+def test_resolve_warns_that_the_job_can_be_held(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [tmp_path / "copy"])
+
+        @shop.app.effect
+        def ship(_order: str) -> None:
+            pass
+
+        @shop.app.handler
+        def fulfil(order: str) -> None:
+            ship(order)
+
+        fulfil.submit("7", id="7")
+        shop.lose(shop.app.recover)
+        shop.j.confirm_restored(logs=shop.logs)
+        shop.app.recover()
+
+    result = run("resolve", shop.location, "7", "--not-performed", "no parcel", "--reason", "asked")
+
+    assert "the job can be held instead" in result.stdout
 
 
 def test_confirmation_warns_that_a_lost_call_holds_its_family(held: HeldJobs) -> None:

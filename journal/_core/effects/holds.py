@@ -102,6 +102,12 @@ def read_answers(reader: _store.Reader, hold: Hold) -> Answers:
     return Answers(calls, accepting, taken, releases_family=not call.is_family_released)
 
 
+def is_held_only_by_family(reader: _store.Reader, hold: Hold) -> bool:
+    """Return whether a parked job is held now, and `"as-new"` for another job of its family would release it."""
+    call = _HeldCall(reader, hold)
+    return not call.is_held_without_family() and call.is_still_held()
+
+
 def accept(reader: _store.Reader, hold: Hold) -> Applying | None:
     """Return the result of `accept_changes=True`, or `None` if the job has to stay parked."""
     call = _HeldCall(reader, hold)
@@ -159,6 +165,12 @@ class _HeldCall:
 
     def is_held(self) -> bool:
         return any(self.holders(page=1))
+
+    def is_held_without_family(self) -> bool:
+        """Return whether a logged call would hold this one even after the release of its family."""
+        if self.own is not None and self.own.was_held:
+            return True
+        return any(any(self._later_calls(group, 1)) for group in self._own_groups + self._equal_groups)
 
     def is_still_held(self) -> bool:
         """Return whether a replay would be held at this call again."""

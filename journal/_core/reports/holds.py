@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from collections import Counter
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
 from journal._codec.keys import decode_key
+from journal._codec.logged_calls import family_group
 from journal._codec.payloads import decode_json
+from journal._codec.text import format_count
 from journal._core.effects import holds
 from journal._core.effects.ledger import idempotency_keys
 from journal._format import records
-from journal._format.job_index import WAITERS, Topic, key_of
+from journal._format.job_index import WAITERS, Topic, key_of, waiters_prefix
 from journal._store import Reader, Store, prefix_end, scan_valid
 from journal.errors import Key
-from journal.values.admin import Call, Hold, LoggedCall
+from journal.values.admin import Call, Hold, LoggedCall, ReleasedJob
 
 NO_LOGGED_CALL: Final = "no logged call can stand for the held call"
 """Why `accept_changes=True` leaves a held job parked."""
+
+_RELEASED_JOBS_MAX: Final = 5
+"""How many of the jobs that `"as-new"` would release are listed. More would push the answers off the screen."""
+_EXAMINED_JOBS_MAX: Final = 50
+"""How many other held jobs are examined for one report. Each takes several reads, and a family can have thousands."""
 
 _OUTCOMES: Final = {
     "succeeded": "succeeded",
@@ -43,6 +51,12 @@ class Answer(msgspec.Struct, frozen=True):
     is_possible: bool = True
 
 
+class _HeldJob(NamedTuple):
+    handler: str
+    id: str
+    hold: records.Hold
+
+
 def count_held(reader: Reader) -> int:
     """Return the number of held jobs. Each may wait for several topics."""
     prefix = WAITERS + Topic.HOLD
@@ -54,13 +68,44 @@ def read_hold(store: Store, held: records.Hold) -> Hold:
     answers = holds.read_answers(store, held)
     # A family can have thousands of logged calls, so those that most likely concern the held call come first.
     calls = sorted(answers.calls, key=lambda call: (not call.is_own, not call.is_equal))
+    others = _others_held_by_family(store, held) if answers.releases_family else []
+    released = [job for job in others[:_EXAMINED_JOBS_MAX] if holds.is_held_only_by_family(store, job.hold)]
+    unexamined = others[_EXAMINED_JOBS_MAX:]
+    released += unexamined  # A needless warning is safer than a missing one.
     return Hold(
-        call=Call("effect", held.name, decode_key(held.key), decode_json(held.arguments or b"null")),
+        call=_held_call(held),
         logged_calls=[_logged_call(store.journal_id, call) for call in calls],
         accepting=answers.accepting,
         taken=_logged_call(store.journal_id, answers.taken) if answers.taken else None,
         releases_family=answers.releases_family,
+        released_counts=dict(Counter(job.hold.name for job in released)),
+        released_jobs=[ReleasedJob(job.handler, job.id, _held_call(job.hold)) for job in released[:_RELEASED_JOBS_MAX]],
+        is_release_exact=not unexamined,
     )
+
+
+def _others_held_by_family(reader: Reader, held: records.Hold) -> list[_HeldJob]:
+    """Return the other jobs that the release of a held call's family would wake. Some may then be held again.
+
+    Calls of other functions come first, because they are the most likely to contradict the logged calls. Those
+    functions take turns, so that a frequent one does not hide a rare one.
+    """
+    prefix = waiters_prefix(Topic.HOLD + family_group(held.family))
+    counts: Counter[str] = Counter()
+    ranked = []
+    for row in scan_valid(reader, prefix, prefix_end(prefix)):
+        job = row.record
+        if job.hold is not None and job.hold.job != held.job:
+            name = job.hold.name
+            counts[name] += 1
+            rank = (name == held.name, counts[name])
+            ranked.append((rank, _HeldJob(job.handler, job.op_id, job.hold)))
+    ranked.sort(key=lambda each: each[0])
+    return [job for _, job in ranked]
+
+
+def _held_call(held: records.Hold) -> Call:
+    return Call("effect", held.name, decode_key(held.key), decode_json(held.arguments or b"null"))
 
 
 def _logged_call(journal_id: str, call: holds.HoldingCall) -> LoggedCall:
@@ -113,6 +158,9 @@ def describe_logged(call: LoggedCall) -> str:
 def describe_answers(hold: Hold) -> list[Answer]:
     """Return the three answers to a hold that has not ended."""
     released = "this job's hold, and its family's" if hold.releases_family else "this job's hold"
+    running = f"The call runs. That also ends {released}, so later calls can run without a decision."
+    if hold.released_counts:
+        running += f" {_describe_release(hold)}"
     return [
         Answer(
             action="force",
@@ -131,9 +179,17 @@ def describe_answers(hold: Hold) -> list[Answer]:
             action="as-new",
             title="Run it as a new call",
             condition="Right if it is further work, which neither repeats nor contradicts any logged call.",
-            consequence=f"The call runs. That also ends {released}, so later calls can run without a decision.",
+            consequence=running,
         ),
     ]
+
+
+def _describe_release(hold: Hold) -> str:
+    jobs = format_count(sum(hold.released_counts.values()), "other held job")
+    if not hold.is_release_exact:
+        jobs = f"up to {jobs}"
+    functions = ", ".join(f"{count:,} at {name}" for name, count in hold.released_counts.items())
+    return f"It also releases {jobs} ({functions}). If one of those calls must not run, decide its job first."
 
 
 def _describe_accepting(hold: Hold) -> str:

@@ -1,7 +1,7 @@
 """Deciding the jobs that are held after a restore, in Chromium."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -9,6 +9,7 @@ from playwright.sync_api import Page, expect
 
 from tests.integration.ui.support import HOSTILE, JARGON, mounted
 from tests.support.held_jobs import HeldJobs
+from tests.support.order_desk import Order, OrderDesk, Setup
 
 pytestmark = pytest.mark.needs("chromium")
 
@@ -67,6 +68,22 @@ def test_page_lists_all_calls_that_hold_the_job_now(page: Page, held: HeldJobs, 
     held.submit_mail("customer-0")
 
     expect(calls).to_have_count(6)
+
+
+def test_page_links_to_the_other_jobs_that_running_the_call_would_release(page: Page, tmp_path: Path) -> None:
+    desk = OrderDesk.after_losing(Setup(tmp_path, "children"), [Order("lost", "ship", "ann")], tmp_path / "copy")
+    with closing(desk), mounted(desk.app, allow_writes=True) as client:
+        shipments = [Order(f"new-{number}", "ship", f"customer-{number}") for number in range(6)]
+        desk.place(*shipments, Order("guilty", "refund", HOSTILE))
+        page.goto(f"{client.base_url}job?handler=fulfil&id=new-0")
+
+        expect(page.locator(".choice", has_text=ANSWERS[2])).to_contain_text("(1 at refund, 5 at ship)")
+        released = page.locator("#released-jobs li")
+        expect(released).to_contain_text(["refund", "customer-1", "1 more"])
+        assert page.locator("[data-evil]").count() == 0
+
+        released.first.get_by_role("link").click()
+        expect(page.locator("h1")).to_contain_text("guilty")
 
 
 def test_page_offers_a_retry_once_another_caller_has_made_the_held_call(page: Page, held: HeldJobs, url: str) -> None:
