@@ -40,12 +40,14 @@ class HoldingCall(NamedTuple):
         key: Its key, or `None` if the logged text is not a key.
         is_own: Whether the held job has made it, and not only another job of its family.
         is_equal: Whether it has the function and the arguments of the held call.
+        is_taken: Whether an operator has given its key to another call, from which the held call cannot take it.
     """
 
     row: LostRow
     key: Key | None
     is_own: bool
     is_equal: bool
+    is_taken: bool
 
 
 class Answers(NamedTuple):
@@ -243,7 +245,9 @@ class _HeldCall:
         is_equal = function_and_arguments is not None and (
             function_and_arguments == logged_calls.function_and_arguments(self._key)
         )
-        return HoldingCall(row, key, is_own=self.hold.job in logged_calls.jobs_of(row), is_equal=is_equal)
+        is_own = self.hold.job in logged_calls.jobs_of(row)
+        is_unused = key is not None and encode_key(key) in self.hold.unused_keys
+        return HoldingCall(row, key, is_own=is_own, is_equal=is_equal, is_taken=row.is_taken and not is_unused)
 
     def plan_accepting(self) -> tuple[Accepting, HoldingCall | None]:
         """Return what `accept_changes=True` does, and the logged call that it takes. The family is not read."""
@@ -261,7 +265,7 @@ class _HeldCall:
         function, _ = logged_calls.function_and_arguments(call.key) or (None, None)
         return Candidate(
             position=call.row.position,
-            is_free=not (call.row.is_taken or call.row.was_held),
+            is_free=not (call.is_taken or call.row.was_held),
             is_own=call.is_own,
             has_same_function=function == self.hold.name,
             is_equal=call.is_equal,

@@ -118,7 +118,7 @@ def _logged_call(journal_id: str, call: holds.HoldingCall) -> LoggedCall:
         outcome="held" if call.row.was_held else call.row.outcome,
         is_own=call.is_own,
         is_equal=call.is_equal,
-        is_taken=call.row.is_taken,
+        is_taken=call.is_taken,
     )
 
 

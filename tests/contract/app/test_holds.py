@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from journal import Accepted, Cancelled, NotPerformed, Retry, current_attempt
+from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
 from journal._core.jobs.services import holds as hold_service
@@ -280,6 +281,30 @@ def test_background_worker_resumes_a_held_job(shop: Shop) -> None:
         wait_until(lambda: "refund new" in shop.sent)
 
 
+def test_new_process_leaves_a_held_job_alone(shop: Shop) -> None:
+    lose_shipment(Provider(shop, is_async=False))
+    place(shop, "new")
+    (held,) = shop.app.jobs()
+
+    with shop.app.override(shop.location):
+        shop.app.recover()
+        assert [job.position for job in shop.app.jobs()] == [held.position]
+
+
+def test_hold_that_ends_while_its_handler_is_not_deployed_resumes_the_job_later(shop: Shop, tmp_path: Path) -> None:
+    lose_shipment(Provider(shop, is_async=False))
+    shop.clock.advance(1)
+    place(shop, "new")
+    shop.j.confirm_restored(look_up_for=0)
+
+    other = App(shop.location, events=Placed, clock=shop.clock)
+    other.handler(name="unrelated")(shop.send)
+    with shop.app.override(tmp_path / "elsewhere"), contextlib.closing(other):
+        other.recover()
+
+    assert (work(shop), shop.sent) == (["completed"], ["ship 7", "refund new"])
+
+
 # Branches
 
 
@@ -505,6 +530,105 @@ def test_accepted_call_keeps_the_logged_key_in_later_replays(shop: Shop) -> None
     work(shop)
     assert job.retry(accept_changes=True)
     assert (work(shop), shop.sent) == (["completed"], ["mail first"])
+
+
+def test_logged_call_that_was_taken_but_not_used_can_be_taken_again(shop: Shop, provider: Provider) -> None:
+    charge = provider.effect("charge")
+    references: Iterator[int] = itertools.count()
+    order = provider.handler("order", lambda _: [(charge, str(next(references)))])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    job = order.submit(Placed(), id="7")
+    work(shop)
+    assert "in a step" not in job.info().error
+    assert job.retry(accept_changes=True)
+    assert work(shop) == ["parked"]
+    assert "in a step" in job.info().error
+    hold = Admin(shop.j).job("order", "7").hold
+    assert hold is not None
+    assert [call.is_taken for call in hold.logged_calls] == [False]
+
+    references = itertools.repeat(99)
+    assert job.retry()
+    work(shop)
+    assert job.retry(accept_changes=True)
+
+    assert (work(shop), shop.sent, job.result()) == (["completed"], ["charge 0"], ["charge 0"])
+
+
+def test_call_loses_the_logged_key_that_another_call_of_its_job_takes(shop: Shop) -> None:
+    provider = Provider(shop, is_async=False)
+    mail = provider.effect("mail")
+    texts = ["logged"]
+    order = provider.handler("order", lambda _: [(mail, text) for text in texts])
+    lose(shop, lambda: order.submit(Placed(), id="7"))
+    job = order.submit(Placed(), id="7")
+    texts[:] = ["further"]
+    work(shop)
+    assert job.retry(accept_changes=True)
+    texts[:] = ["reworded", "further"]
+    work(shop)
+
+    assert job.retry(accept_changes=True)
+
+    assert (work(shop), job.result()) == (["completed"], ["mail logged", "mail further"])
+
+
+def test_logged_call_is_not_taken_from_a_branch_that_waits_to_make_it(shop: Shop) -> None:
+    ship = Provider(shop, is_async=True).effect("ship")
+    texts = ["logged"]
+
+    @shop.app.effect(name="mail", idempotent=True)
+    async def mail(text: str) -> str:
+        return shop.send(text)
+
+    async def order(_: Placed) -> None:
+        await asyncio.gather(*map(mail, texts))
+        await ship("7")
+
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    job = handler.submit(Placed(), id="7")
+    texts[:] = ["reworded"]
+    work(shop)
+    assert job.retry(accept_changes=True)
+    Admin(shop.j).pause("effect", "mail", **BY)
+    texts[:] = ["further", "reworded"]
+    work(shop)
+
+    assert job.info().is_held
+    assert not job.retry(accept_changes=True)
+
+
+def test_logged_call_is_not_taken_from_a_call_that_the_job_has_recorded(shop: Shop) -> None:
+    text, gives_up = "logged", False
+
+    @shop.app.effect(name="mail", idempotent=True)
+    async def mail(text: str) -> str:
+        return shop.send(text)
+
+    async def order(_: Placed) -> None:
+        sending = asyncio.ensure_future(mail(text))
+        if gives_up:
+            await asyncio.sleep(0.01)
+            sending.cancel()
+            await shop.app.wait_for_async("reminder")
+        await sending
+
+    handler: Any = shop.app.handler(name="order")(order)
+    lose(shop, lambda: handler.submit(Placed(), id="7"))
+    job = handler.submit(Placed(), id="7")
+    text = "reworded"
+    work(shop)
+    assert job.retry(accept_changes=True)
+    Admin(shop.j).pause("effect", "mail", **BY)
+    gives_up = True
+    shop.app.recover()
+    text, gives_up = "further", False
+    job.deliver("reminder", "now")
+    work(shop)
+
+    assert job.info().is_held
+    assert not job.retry(accept_changes=True)
 
 
 def test_logged_call_of_another_job_is_taken_only_once_and_only_by_an_equal_call(

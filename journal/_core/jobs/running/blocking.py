@@ -6,6 +6,8 @@ import math
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import POLL_SECONDS
@@ -23,6 +25,10 @@ _YIELD_NS_PER_CALL: Final = 1_000_000
 """Several times the cost of replaying a call, so that replays take a small part of a busy worker's time."""
 _YIELD_NS_MAX: Final = 2_000_000_000
 """Bounds how late a job learns of a failure that follows a result."""
+_UNSTABLE_ARGUMENT: Final = (
+    "the job did not repeat the call that was accepted earlier, so if an argument is a random value or the time, "
+    "first compute it in a step"
+)
 
 
 def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
@@ -84,7 +90,9 @@ def _suspend(execution: Execution) -> Suspended:
     conditions = _wake_conditions(waits)
     for wait in waits:
         if hold := wait.hold:  # Another branch may go on to make a logged call, so its wait wakes the job too.
-            return execution.park("diverged", RuntimeError(wait.error), hold=hold, effect=hold.key, **conditions)
+            hold = replace(hold, unused_keys=_unused_keys(execution))
+            error = RuntimeError(f"{wait.error}; {_UNSTABLE_ARGUMENT}" if hold.unused_keys else wait.error)
+            return execution.park("diverged", error, hold=hold, effect=hold.key, **conditions)
     shown = next((wait for wait in waits if wait.reason != "sleep"), waits[0])
     return execution.wait(
         shown.reason,
@@ -95,6 +103,12 @@ def _suspend(execution: Execution) -> Suspended:
         yields_for=_yields_for(execution, waits),
         **conditions,
     )
+
+
+def _unused_keys(execution: Execution) -> tuple[bytes, ...]:
+    """Return `Hold.unused_keys`. Until all branches are idle, one of them may still reach such a key."""
+    taken = [("effect", each.used_key) for each in execution.job.hold_answers if each.used_key != each.key]
+    return tuple(call[1] for call in taken if call not in execution.uses and call not in execution.history.calls)
 
 
 def _wake_conditions(waits: list[Wait]) -> dict[str, Any]:
