@@ -450,7 +450,7 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
                 break
         assert statements > 40
         admin.execute("SELECT setval('public.statements', 980)")
-    assert migrate(url) == 7
+    assert migrate(url) == 8
     assert migrate(f"{url}?schema=retried") == 0
 
 
