@@ -40,7 +40,7 @@ def old_states(release_source: Callable[[str], Path], tmp_path_factory: pytest.T
 
 def append_with_restarts(path: Path, reducer: journal.Reducer) -> list[str]:
     """Return the state of the empty stream, and after each append."""
-    states: list[object] = []
+    states: list[str] = []
     for start in range(0, len(SALES), RESTART_EVERY):
         with journal.open(path, state=reducer) as j:
             states[start:] = [describe(j.load("sales").state)]
