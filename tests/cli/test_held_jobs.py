@@ -7,12 +7,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from prometheus_client import CollectorRegistry
 from typer.testing import Result
 
 from journal import EffectUncertainError, Retry
 from journal.admin import Admin
-from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
 from tests.support.held_jobs import HeldJobs
 from tests.support.order_desk import Order, OrderDesk, Setup
@@ -193,10 +191,6 @@ def test_job_whose_replay_diverged_is_not_reported_as_held(held: HeldJobs) -> No
         held.app.recover()
 
         assert Admin(held.app.journal).job("invoice", "8").hold is None
-        registry = CollectorRegistry()
-        registry.register(JournalCollector(held.app.journal))
-        labels = {"path": held.app.journal.path}
-        assert [registry.get_sample_value(f"journal_jobs_{name}", labels) for name in ("held", "to_retry")] == [3, 1]
 
     output = run("status", held.location).stdout
     assert "Fix and retry: 1 parked job\n  1 job of invoice (diverged)" in output

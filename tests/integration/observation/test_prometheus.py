@@ -18,6 +18,7 @@ from journal import AsyncJournal, EffectFailedError, NotPerformed
 from journal.contrib.prometheus import JournalCollector
 from tests.conftest import ROOT
 from tests.support.cli import run
+from tests.support.held_jobs import HeldJobs
 from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY, Mailer
 from tests.support.postgres import connect
@@ -259,3 +260,14 @@ def test_metrics_count_failed_jobs(mailer: Mailer) -> None:
     registry.register(JournalCollector(mailer.app.journal))
 
     assert registry.get_sample_value("journal_jobs_failed", {"path": mailer.app.journal.path, "handler": "pay"}) == 1
+
+
+def test_held_jobs_are_not_counted_as_jobs_to_retry(tmp_path: Path) -> None:
+    registry = CollectorRegistry()
+    with contextlib.ExitStack() as stack:
+        held = HeldJobs(tmp_path, stack, tmp_path / "copy")
+        registry.register(JournalCollector(held.app.journal))
+
+        found = scrape(registry, tmp_path / "copy")
+
+    assert (found["jobs_held"], found["jobs_to_retry"]) == (3, 0)
