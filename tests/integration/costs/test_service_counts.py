@@ -1,6 +1,8 @@
 """What a live service on PostgreSQL pays for one command, its reaction with one effect, and its row in a read model."""
 
 import contextlib
+import sys
+import traceback
 from collections import Counter
 from dataclasses import dataclass
 from typing import Any
@@ -30,7 +32,6 @@ def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("POLL_SECONDS", "SWEEP_SECONDS", "_OVERDUE_SECONDS"):
         monkeypatch.setattr(f"journal.app.worker.services.{name}", 3600)
     monkeypatch.setattr("journal.app.worker.projection_thread._IDLE_SECONDS", 3600)
-    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", lambda *_: None)
 
 
 def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url: str, counts: Counter[str]) -> None:
@@ -53,8 +54,9 @@ def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url:
         stored.append(event.data.number)
 
     def is_idle() -> bool:
-        session = app._opener.get()
-        return not session.executing and bool(session.handle.watcher._watches)
+        stacks = [traceback.walk_stack(frame) for frame in sys._current_frames().values()]
+        is_waiting = any(frame.f_code.co_name == "_wait_for_events" for stack in stacks for frame, _ in stack)
+        return is_waiting and not app._opener.get().executing
 
     def serve(number: int) -> None:
         app.journal.execute(book, number, key=str(number))

@@ -167,6 +167,7 @@ def jumping_runtime(sim: Any) -> Iterator[None]:
         vars(vars(dispatcher)["threading"]).update(Event=Flag, Lock=Lock, RLock=Lock, TIMEOUT_MAX=math.inf)
         patch.setattr(dispatcher, "Wakeup", Flag)
         patch.setattr(watcher, "Wakeup", Flag)
+        patch.setattr(projection_thread, "Wakeup", Flag)
         patch.setattr(projection_thread, "threading", SimpleNamespace(Event=Latch, Thread=JoinableThread))
         # The idle timeout would shorten the jumps, and hide a lost wakeup.
         patch.setattr(projection_thread, "_IDLE_SECONDS", math.inf)
