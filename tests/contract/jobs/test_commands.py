@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+import journal
 from journal import (
     App,
     Committed,
@@ -161,6 +162,25 @@ def test_refusal_by_a_reducer_or_validate_is_replayed(site: Site, hook: str, is_
 
     assert seen == [SoldOut(Decimal(2))] * 2
     assert (status(job), stock(app)) == (COMPLETED, [10])
+
+
+@pytest.mark.postgres
+@pytest.mark.slow
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("elsewhere,amount,outcome", [(5, -6, list), (-1, -1, SoldOut)])
+def test_job_sees_no_outcome_of_an_old_cached_state(
+    postgres_url: str, is_async: bool, elsewhere: int, amount: int, outcome: type
+) -> None:
+    with contextlib.closing(Site(postgres_url)) as site, journal.open(postgres_url, state=STOCK) as other:
+        app = site.deploy(state=STOCK)
+        app.journal.append("stock", 1, op_id="cached")
+        other.append("stock", elsewhere, op_id="elsewhere")
+
+        job, seen = start(app, [(change, amount)], is_async=is_async, retry=Retry(attempts=1))
+        site.run()
+
+        assert [type(each) for each in seen] == [outcome] * 2
+        assert (status(job), sum(stock(app))) == (COMPLETED, 0)
 
 
 def test_uncaught_refusal_is_decided_again_but_not_by_check(site: Site, app: App) -> None:

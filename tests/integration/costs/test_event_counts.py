@@ -118,9 +118,9 @@ def deposit(tx: journal.Transaction, accounts: list[str]) -> None:
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
-    "accounts, validate, trips", [(["ann"], None, 2), (["ann"], lambda *_: None, 3), (["ann", "bob"], None, 2)]
+    "accounts, validate, trips", [(["ann"], None, 1), (["ann"], lambda *_: None, 2), (["ann", "bob"], None, 1)]
 )
-def test_execute_makes_as_many_round_trips_as_load_and_append(
+def test_command_on_a_cached_stream_saves_the_round_trip_of_load(
     postgres_url: str, counts: Counter[str], is_async: bool, accounts: list[str], validate: Any, trips: int
 ) -> None:
     with opened(postgres_url, is_async, state=COUNTER, validate=validate) as call:
@@ -128,11 +128,22 @@ def test_execute_makes_as_many_round_trips_as_load_and_append(
         counts.clear()
 
         call("append_across", [(each, "2", 1) for each in accounts], expected={"ann": call("load", "ann").sequence})
-        assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
+        assert (counts.pop("trips"), counts.pop("commits")) == (trips + 1, 1)
 
         for key in "34":
             call("execute", deposit, accounts, key=key)
             assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
+
+
+def test_command_reads_first_once_its_stream_has_another_writer(postgres_url: str, counts: Counter[str]) -> None:
+    with journal.open(postgres_url, state=COUNTER) as j, journal.open(postgres_url) as other:
+        j.execute(deposit, ["ann"], key="first")
+        for key in "12":
+            other.append("ann", 1, op_id=f"other {key}")
+            counts.clear()
+            j.execute(deposit, ["ann"], key=key)
+
+        assert (counts["trips"], counts["commits"]) == (2, 1)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
