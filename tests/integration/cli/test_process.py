@@ -27,7 +27,7 @@ def test_missing_extra_prints_the_install_command(missing: str) -> None:
 
 
 def test_other_import_errors_propagate() -> None:
-    blocked = "import sys; sys.modules['journal.cli.demo'] = None; from journal.cli import main; main()"
+    blocked = "import sys; sys.modules['journal.cli.common'] = None; from journal.cli import main; main()"
 
     result = subprocess.run([sys.executable, "-c", blocked], capture_output=True, text=True, check=False)
 
