@@ -76,11 +76,11 @@ def test_round_trips_of_a_request(
         counts.clear()
 
         call("append", "account", {"amount": 1}, op_id="last")
+        assert counts.pop("trips") == 1
         cursor = call("recover", cursor, stream=stream, intents=receipt)
-        before_saving = counts["trips"]
+        assert (cursor.ran, counts.pop("trips")) == (1, 4)
         call("save_cursor", "receipts", cursor, stream=stream)
-        assert counts["trips"] - before_saving <= 3
-        assert counts.pop("trips") <= 11
+        assert counts.pop("trips") <= 3
 
         assert call("recover", cursor, stream=stream, intents=receipt) == cursor
         assert counts.pop("trips") == 1
@@ -369,6 +369,33 @@ def test_backlog_costs_a_consumer_one_round_trip_for_each_effect(postgres_url: s
         BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
 
         assert trips.get(timeout=60) <= 1.02 * expected_trips
+
+
+@pytest.mark.parametrize("stream", [None, "orders"])
+def test_event_costs_a_live_consumer_eight_round_trips(
+    postgres_url: str, counts: Counter[str], stream: str | None
+) -> None:
+    trips: list[int] = []
+
+    def append_instead_of_waiting(_watch: object) -> Iterator[Any]:
+        """Replace the polls, whose number depends on the machine's speed."""
+        trips.append(counts["trips"])
+        if len(trips) == 4:
+            raise SystemExit
+        j.append("orders", 1, op_id=str(len(trips)))
+        counts.clear()
+        yield from ()
+
+    with (
+        mock.patch("journal._core.consumers.consume._SAVE_SECONDS", 3600),
+        journal.open(postgres_url) as j,
+        mock.patch.object(j._ctx, "wait", append_instead_of_waiting),
+    ):
+        with pytest.raises(SystemExit):
+            j.consume("receipts", intents=receipt, stream=stream)
+        assert j.recover(intents=receipt).reused == 3
+
+    assert trips[1:] == [8, 8, 8]
 
 
 def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
