@@ -27,6 +27,35 @@ with journal.open("j", events=Model | Plain, state=journal.Reducer(int, lambda n
 print(sorted(set(sys.modules) - imported - {"lmdb._envid", "pydantic.type_adapter"}))
 """
 
+WITHOUT_IMPORTS = """
+import asyncio, logging, sys
+import journal
+
+app, open_async = journal.App("app"), journal.open_async
+import lmdb._envid
+sys.meta_path.clear()  # Every further import fails, as it can after a deployment or without a free file descriptor.
+
+@app.effect(idempotent=True)
+def send(order: int) -> str:
+    return "sent"
+
+@app.handler
+def ship(order: int) -> str:
+    return send(order)
+
+async def mail():
+    async with open_async("j") as j:
+        await j.effect("async", run=lambda: "sent", reconcile=lambda _: None)
+
+logging.basicConfig(level=logging.INFO, stream=sys.stdout)
+with journal.open("j") as j:
+    j.effect("sync", run=lambda: "sent", reconcile=lambda _: None)
+asyncio.run(mail())
+ship.submit(1, id="1")
+app.recover()
+app.close()
+"""
+
 OPTIMIZED = """
 import asyncio, journal
 
@@ -44,6 +73,12 @@ asyncio.run(main())
 def test_first_use_imports_nothing(tmp_path: Path) -> None:
     """A child that is forked while another thread imports a module deadlocks when it needs that module."""
     assert subprocess.check_output([sys.executable, "-c", FIRST_USE], cwd=tmp_path, text=True) == "[]\n"
+
+
+def test_outcomes_are_recorded_and_logged_if_imports_fail(tmp_path: Path) -> None:
+    lines = subprocess.check_output([sys.executable, "-c", WITHOUT_IMPORTS], cwd=tmp_path, text=True)
+
+    assert lines.count("effect_accepted") == 3
 
 
 def test_cursor_is_checked_without_assertions(tmp_path: Path) -> None:

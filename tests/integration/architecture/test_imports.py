@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 
 def test_importing_journal_loads_no_optional_modules() -> None:
     unwanted = {"typer", "click", "http.server", "sqlite3", "multiprocessing", "prometheus_client", "opentelemetry"}
@@ -11,3 +13,17 @@ def test_importing_journal_loads_no_optional_modules() -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
 
     assert unwanted & set(done.stdout.split()) == set()
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "assert set(journal.__all__) <= set(dir(journal))",
+        "from journal import *; assert set(journal.__all__) <= set(globals())",
+        "import pickle; assert pickle.loads(pickle.dumps(journal.App)) is journal.App",
+        "journal.aio.AsyncJournal, journal.app.read_models.ReadModel",
+        "assert not hasattr(journal, 'Application')",
+    ],
+)
+def test_names_that_are_imported_late_behave_like_the_others(program: str) -> None:
+    subprocess.run([sys.executable, "-c", f"import journal; {program}"], check=True)

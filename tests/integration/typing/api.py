@@ -251,3 +251,4 @@ def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     journal.open("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
     journal.open_async("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
     journal.open_async("orders.journal", grace="60")  # type: ignore[arg-type]  # not a duration
+    journal.open_asnyc("orders.journal")  # type: ignore[attr-defined]  # misspelled name

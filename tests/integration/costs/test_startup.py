@@ -1,0 +1,46 @@
+"""The modules that a program or a command loads before it does any work."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import journal
+
+# `Journal` itself delivers messages from the outbox, and checks and wakes jobs when it resolves or removes something.
+SHARED_JOB_RULES = {
+    "changes",
+    "changes.late_outcomes",
+    "changes.messages",
+    "changes.resuming",
+    "model",
+    "model.reactions",
+    "model.reading",
+    "model.states",
+    "model.topics",
+}
+
+
+def modules_after(program: str, *arguments: object) -> set[str]:
+    report = "import atexit, sys; atexit.register(lambda: print(*sys.modules))"
+    command = [sys.executable, "-c", f"{report}; {program}", *map(str, arguments)]
+    return set(subprocess.check_output(command, text=True).splitlines()[-1].split())
+
+
+def below(package: str, modules: set[str]) -> set[str]:
+    return {name.removeprefix(f"{package}.") for name in modules if name.startswith(f"{package}.")}
+
+
+def test_import_loads_neither_jobs_nor_the_async_api_nor_rich() -> None:
+    modules = modules_after("import journal")
+
+    assert modules & {"journal.app", "journal.aio", "cronsim", "rich", "structlog"} == set()
+    assert below("journal._core.jobs", modules) == SHARED_JOB_RULES
+
+
+def test_command_loads_no_other_command(tmp_path: Path) -> None:
+    journal.open(tmp_path).close()
+
+    modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
+
+    assert below("journal.cli", modules) == {"app", "common", "progress", "tables", "verify"}
+    assert "journal.app" not in modules
