@@ -26,7 +26,7 @@ _PROBES = {
         DECLARE
             locked_at text := set_config('benchmark.locked_at', clock_timestamp()::text, false);
         BEGIN END;""",
-    ("commit_v%", "COMMIT AND CHAIN;"): """
+    ("commit_v%", "'off', true);\n    COMMIT AND CHAIN;"): """
         DECLARE
             released_at timestamptz := clock_timestamp();
             locked_at timestamptz := nullif(current_setting('benchmark.locked_at', true), '');

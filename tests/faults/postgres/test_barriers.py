@@ -90,8 +90,8 @@ def no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def unflushed_url(cluster: Cluster) -> str:
     """Return a URL whose commits fail just before their barrier."""
-    commit = "COMMIT AND CHAIN;"
-    edit_procedure(cluster, "commit_v6", commit, f"{commit} ASSERT current_setting('application_name') <> 'unflushed';")
+    barrier, check = "IF response.needs_barrier", "ASSERT current_setting('application_name') <> 'unflushed';"
+    edit_procedure(cluster, "commit_v6", barrier, f"{check} {barrier}")
     return f"{cluster.url}?application_name=unflushed"
 
 
