@@ -83,7 +83,7 @@ class EventSignal:
             self._restored_at = restored_at
             self._checked = self.announced = 0
             self._own = range(0)
-            self._give(sys.maxsize)  # The positions through which the readers have read may be used again.
+            self._give(sys.maxsize)  # A reader may have read further than the log now goes.
             return
         if announced_before > head:
             self.announced = 0

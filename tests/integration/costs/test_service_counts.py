@@ -1,8 +1,7 @@
 """What a live service on PostgreSQL pays for one command, its reaction with one effect, and its row in a read model."""
 
 import contextlib
-import sys
-import traceback
+import threading
 from collections import Counter
 from dataclasses import dataclass
 from typing import Any
@@ -11,6 +10,7 @@ from unittest import mock
 import pytest
 
 import journal
+from journal.app.worker.projection_thread import ProjectionThread
 from tests.support.threads import wait_until
 
 SEATS = journal.Reducer(initial=int, apply=lambda taken, _: taken + 1, type=int)
@@ -34,7 +34,24 @@ def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal.app.worker.projection_thread._IDLE_SECONDS", 3600)
 
 
-def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url: str, counts: Counter[str]) -> None:
+@pytest.fixture
+def read_model_waits(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """Return an event that is set while the read model waits for the signal."""
+    is_waiting = threading.Event()
+    wait_for_events = ProjectionThread._wait_for_events
+
+    def wait(*arguments: Any) -> None:
+        is_waiting.set()
+        wait_for_events(*arguments)
+        is_waiting.clear()
+
+    monkeypatch.setattr(ProjectionThread, "_wait_for_events", wait)
+    return is_waiting
+
+
+def test_statements_and_commits_of_a_booking(
+    postgres_server: str, postgres_url: str, counts: Counter[str], read_model_waits: threading.Event
+) -> None:
     psycopg = pytest.importorskip("psycopg")
     app = journal.App(postgres_url, events=Booked, state=SEATS)
     mailed: list[int] = []
@@ -54,9 +71,7 @@ def test_statements_and_commits_of_a_booking(postgres_server: str, postgres_url:
         stored.append(event.data.number)
 
     def is_idle() -> bool:
-        stacks = [traceback.walk_stack(frame) for frame in sys._current_frames().values()]
-        is_waiting = any(frame.f_code.co_name == "_wait_for_events" for stack in stacks for frame, _ in stack)
-        return is_waiting and not app._opener.get().executing
+        return read_model_waits.is_set() and not app._opener.get().executing
 
     def serve(number: int) -> None:
         app.journal.execute(book, number, key=str(number))
