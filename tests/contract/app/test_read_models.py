@@ -13,6 +13,7 @@ from journal import App, Committed, Retry, Transaction
 from journal._core.jobs.services import read_models
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
+from journal.app.read_models.projection import Projection
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, InvalidOperationError
 from tests.support.races import Races
 from tests.support.stubs import Clock
@@ -608,6 +609,71 @@ def test_late_progress_does_not_move_a_cursor_that_was_replaced(shop: Shop, race
     sales.rebuild()
 
     assert shop.app.journal.cursor("sales") == 0
+
+
+def apply_one_page(shop: Shop) -> None:
+    """Run one round of a worker. Further rounds could repair a wrong cursor before the test sees it."""
+    Projection(shop.app._opener.get(), "sales", "recover").catch_up()
+
+
+@pytest.mark.parametrize("change", ["overtake", "rebuild", "delete", "erase", "compact"])
+def test_progress_respects_a_change_since_its_cursor_was_read(shop: Shop, races: Races, change: str) -> None:
+    """On PostgreSQL, this progress is first saved without a read."""
+    failing: list[int] = []
+    sales = shop.deploy(lambda db, event: 1 / 0 if event.data in failing else insert(db, event))
+    j = shop.app.journal
+    j.append("ann", 0, op_id="sale")
+    first = shop.sell(1)
+    shop.app.recover()
+    second = shop.sell(2)
+    expected: dict[str, int] = {}
+
+    def make_change() -> None:
+        match change:
+            case "overtake":
+                expected["sales"] = shop.sell(3)
+                shop.app.recover()
+            case "rebuild":
+                failing.append(0)
+                with pytest.raises(ZeroDivisionError):
+                    sales.rebuild()
+                expected["sales"] = 0
+            case "delete":
+                j.delete_cursor("sales")
+            case "erase":
+                Admin(j).erase_stream("ann", actor="eve", reason="request")
+                expected["sales"] = second
+            case "compact":
+                j.compact("till", first)
+                expected["sales"] = second
+
+    races.before(read_models, "save_progress", make_change)
+    apply_one_page(shop)
+
+    assert {each.name: each.cursor for each in j.cursors()} == expected
+
+
+def test_progress_respects_a_change_of_its_cursor_while_the_log_has_not_grown(shop: Shop, races: Races) -> None:
+    shop.deploy()
+    first = shop.sell(1)
+    shop.app.recover()
+    shop.sell(2)
+    shop.app.journal.save_cursor("sales", first)
+    races.before(read_models, "save_progress", lambda: shop.app.journal.save_cursor("sales", 0))
+
+    apply_one_page(shop)
+
+    assert shop.app.journal.cursor("sales") == 0
+
+
+def test_progress_does_not_bring_back_a_deleted_cursor_from_an_empty_log(shop: Shop, races: Races) -> None:
+    shop.deploy().rebuild()
+    shop.sell(1)
+    races.before(read_models, "save_progress", lambda: shop.app.journal.delete_cursor("sales"))
+
+    apply_one_page(shop)
+
+    assert list(shop.app.journal.cursors()) == []
 
 
 def test_each_reset_but_the_first_is_logged(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:

@@ -284,3 +284,48 @@ asyncio.run(serve())
             run(program)
         finally:
             worker.terminate()
+
+
+def test_later_transaction_that_the_function_breaks_is_detected(on_postgres: dict[str, Any]) -> None:
+    run("""
+from django.db import DatabaseError
+from journal import Retry
+from tests.support.threads import wait_until
+
+# After the first and the last of these, the connection is in autocommit mode.
+statements = {1: "ROLLBACK", 3: "SELECT 1 / 0", 5: "COMMIT"}
+errors = []
+app.on_error(lambda error, job: errors.append(str(error)))
+
+@app.read_model(lambda: connection, reset=[Visit], retry=Retry(initial=0.01))
+def visits(db, event):
+    Visit.objects.create()
+    with contextlib.suppress(DatabaseError):
+        fetch(statements.pop(event.data, "SELECT 1"))
+
+with app.worker(handlers=[visits]):
+    for number in range(5):
+        visits.wait(app.journal.append("door", number, op_id=str(number)).position)
+    assert (Visit.objects.count(), len(errors)) == (5, 2), errors
+
+    fetch("DROP TABLE journal_read_models")
+    visits.wait(app.journal.append("door", 0, op_id="refill").position)
+    assert (Visit.objects.count(), len(errors)) == (6, 2), errors
+
+    app.journal.append("door", 5, op_id="5")
+    wait_until(lambda: len(errors) > 3)
+assert "must not commit" in errors[2] and "after its checkpoint" in errors[3], errors
+assert Visit.objects.count() == 7
+""")
+
+
+def test_later_transactions_do_not_limit_the_idle_time_of_the_caller(on_postgres: dict[str, Any]) -> None:
+    run("""
+import journal._store
+journal._store.PAGE_RECORDS = 1
+for name in "abc":
+    app.journal.append(name, 1, op_id="1")
+with transaction.atomic():
+    app.recover()
+    assert (Cart.objects.count(), fetch("SHOW idle_in_transaction_session_timeout")) == (3, [("0",)])
+""")

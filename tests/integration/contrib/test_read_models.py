@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import sqlite3
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import pytest
 from psycopg_pool import ConnectionPool
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, NullPool, Table, create_engine, insert, select, text
 from sqlalchemy.event import listens_for
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship, scoped_session, sessionmaker
 
@@ -184,6 +186,131 @@ def test_each_event_counts_once_on_postgres(empty_postgres_journal: str, on_post
         check_client(app, on_postgres, client)
 
 
+def break_a_later_transaction(app: App, database: Database, client: str, statement: str) -> Any:
+    """Declare a read model that runs a statement once, after it has stored the event 2, and ignores its error."""
+    connect, add, reset = CLIENTS[client]
+    statements = [statement if add is add_with_sql else text(statement)]
+
+    def apply(db: Any, event: Committed) -> None:
+        (add_with_sql if add is add_with_sql else add_with_core)(db, event.data)
+        if event.data == 2 and statements:
+            with contextlib.suppress(psycopg.Error, DBAPIError):
+                db.execute(statements.pop())
+
+    async def apply_async(db: Any, event: Committed) -> None:
+        await (add_with_sql if add is add_with_sql else add_with_core)(db, event.data)
+        if event.data == 2 and statements:
+            with contextlib.suppress(psycopg.Error, DBAPIError):
+                await db.execute(statements.pop())
+
+    declare = app.read_model(partial(connect, database), reset=reset, name="sales", retry=QUICK)
+    return declare(apply_async if client.startswith("async") else apply)
+
+
+BREAKABLE = ["psycopg", "async-psycopg", "begin", "session", "async-connect", "async-session"]
+
+
+@pytest.mark.parametrize(
+    "client, statement",
+    [
+        *itertools.product(BREAKABLE, ["ROLLBACK AND CHAIN", "SELECT 1 / 0"]),
+        ("connect", "ROLLBACK TO sa_savepoint_1"),  # This keeps the transaction's ID.
+    ],
+)
+def test_event_is_applied_again_after_a_rollback_or_an_ignored_error(
+    app: App, on_postgres: Database, client: str, statement: str
+) -> None:
+    sales = break_a_later_transaction(app, on_postgres, client, statement)
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    with app.worker():
+        for cents in (1, 2):
+            sales.wait(app.journal.append("till", cents, op_id=str(cents)).position)
+
+    assert (on_postgres.rows(), len(errors)) == ([1, 2], 1)
+
+
+@pytest.mark.parametrize("client", BREAKABLE)
+def test_commit_in_a_later_transaction_stops_the_read_model(app: App, on_postgres: Database, client: str) -> None:
+    sales = break_a_later_transaction(app, on_postgres, client, "COMMIT AND CHAIN")
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    with app.worker():
+        sales.wait(app.journal.append("till", 1, op_id="a").position)
+        app.journal.append("till", 2, op_id="b")
+        wait_until(lambda: len(errors) > 1)
+
+    assert "may have events after its checkpoint" in str(errors[1])
+    assert on_postgres.rows() == [1, 2]
+
+
+@pytest.mark.parametrize("client", ["psycopg", "begin", "async-session"])
+@pytest.mark.parametrize(
+    "change",
+    ["DROP TABLE journal_read_models", "DELETE FROM journal_read_models", "UPDATE journal_read_models SET version = 0"],
+)
+def test_running_worker_refills_the_tables_after_their_checkpoint_is_lost(
+    app: App, on_postgres: Database, client: str, change: str
+) -> None:
+    sales = break_a_later_transaction(app, on_postgres, client, "SELECT 1")
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    with app.worker():
+        sales.wait(app.journal.append("till", 1, op_id="a").position)
+        with on_postgres.engine.begin() as db:
+            db.execute(text(change))
+            add_with_core(db, 99)
+        sales.wait(app.journal.append("till", 2, op_id="b").position)
+
+    assert (on_postgres.rows(), errors) == ([1, 2], [])
+
+
+@pytest.mark.parametrize(
+    "change, problem",
+    [
+        ("journal = 'other'", "another journal"),
+        ("version = 2", "version 2"),
+        ("unfinished = 1", "after its checkpoint"),
+    ],
+)
+def test_running_worker_refuses_a_checkpoint_that_has_become_unusable(
+    app: App, on_postgres: Database, change: str, problem: str
+) -> None:
+    sales = break_a_later_transaction(app, on_postgres, "psycopg", "SELECT 1")
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    with app.worker():
+        sales.wait(app.journal.append("till", 1, op_id="a").position)
+        with on_postgres.engine.begin() as db:
+            db.execute(text(f"UPDATE journal_read_models SET {change}"))
+        app.journal.append("till", 2, op_id="b")
+        wait_until(lambda: errors)
+
+    assert problem in str(errors[0])
+    assert on_postgres.rows() == [1]
+
+
+def test_worker_of_a_test_stops_once_a_real_journal_uses_its_database(app: App, on_postgres: Database) -> None:
+    sales = break_a_later_transaction(app, on_postgres, "psycopg", "SELECT 1")
+    errors: list[BaseException] = []
+    app.on_error(lambda error, job: errors.append(error))
+
+    with app.override(":memory:"):
+        sales.rebuild()
+        with app.worker():
+            sales.wait(app.journal.append("till", 1, op_id="a").position)
+            with on_postgres.engine.begin() as db:
+                db.execute(text("INSERT INTO journal_read_models VALUES ('other', 'real', 1, 0, 0, 0)"))
+            app.journal.append("till", 2, op_id="b")
+            wait_until(lambda: errors)
+
+    assert "real journal" in str(errors[0])
+
+
 def test_frozen_worker_loses_its_lock(app: App, on_postgres: Database) -> None:
     limits: list[str] = []
     may_continue = threading.Event()
@@ -200,6 +327,24 @@ def test_frozen_worker_loses_its_lock(app: App, on_postgres: Database) -> None:
         sales.wait(app.journal.append("till", 1, op_id="a").position)
         may_continue.set()
     assert (limits, on_postgres.rows()) == (["30s"], [1])
+
+
+@pytest.mark.parametrize("option, limit", [(0, "30s"), (60_000, "1min")])
+def test_each_transaction_has_a_limit_of_the_idle_time(
+    app: App, on_postgres: Database, option: int, limit: str
+) -> None:
+    options = f"{on_postgres.options['options']} -c idle_in_transaction_session_timeout={option}"
+    limits: list[str] = []
+
+    @app.read_model(lambda: psycopg.connect(**on_postgres.options | {"options": options}), reset=STATEMENTS)
+    def sales(db: Any, event: Committed) -> None:
+        limits.extend(db.execute("SHOW idle_in_transaction_session_timeout").fetchone())
+
+    with app.worker():
+        for op_id in "ab":
+            sales.wait(app.journal.append("till", 1, op_id=op_id).position)
+
+    assert limits == [limit, limit]
 
 
 @needs_signals

@@ -93,4 +93,4 @@ def test_statements_and_commits_of_a_booking(
         assert counts["commits"] <= 7 * len(bookings)
         reads = counts["trips"] - counts["commits"]
         assert round(reads / len(bookings)) <= 8
-        assert execute.call_count == 7 * len(bookings)  # in the read model's transaction
+        assert execute.call_count == 3 * len(bookings)  # in the read model's transaction
