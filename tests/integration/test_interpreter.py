@@ -7,6 +7,7 @@ from pathlib import Path
 FIRST_USE = """
 import contextlib, dataclasses, datetime, decimal, logging, sys
 import pydantic
+import structlog  # `open` imports it, and forks wait for that.
 import journal
 
 class Model(pydantic.BaseModel):
@@ -33,6 +34,7 @@ import journal
 
 app, open_async = journal.App("app"), journal.open_async
 import lmdb._envid
+journal.open(":memory:").close()
 sys.meta_path.clear()  # Every further import fails, as it can after a deployment or without a free file descriptor.
 
 @app.effect(idempotent=True)

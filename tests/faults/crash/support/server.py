@@ -16,6 +16,8 @@ import traceback
 from multiprocessing.connection import Connection, wait
 from typing import Any, NoReturn
 
+import structlog  # noqa: F401 - preloaded; the library imports it when a journal opens
+
 from journal import App, AsyncJournal  # noqa: F401 - preloaded for all children
 
 from .processes import REQUEST_BYTES_MAX, Child, Processes
