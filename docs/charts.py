@@ -19,8 +19,8 @@ EVENT_WORKLOADS = {
     "Load, decide, append": "Load, decide, append",
     COMMAND: "Command on a stream that is not cached",
     "Read a stream of 50": "Read a stream of 50",
-    "Rebuild a growing state": "The same without `pure=True`",
-    "The same with pure=True": "Rebuild a state that grows to 400 items",
+    "Rebuild a growing state": "The same without `copy=False`",
+    "The same with copy=False": "Rebuild a state that grows to 400 items",
     "consume, one effect each": "`consume`, one effect per event",
     "project, in memory": "`project`",
 }

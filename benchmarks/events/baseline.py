@@ -4,8 +4,10 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -15,6 +17,10 @@ from benchmarks.events import sampler
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 SAMPLES_PER_ROUND = 12
+IMPORTS_PER_ROUND = 3
+IMPORT_TARGET = 0.85
+"""The highest acceptable ratio of the CPU time of `import journal` to that of version 0.7."""
+_TIMED_IMPORT = "import time; started = time.process_time(); import journal; print(time.process_time() - started)"
 
 
 def print_table(
@@ -36,6 +42,27 @@ def print_table(
         f"Microseconds of the calling process's CPU time, with {samples} samples in each round. Lower is better.",
         ["Call", "Baseline", "Now", *measure.RATIO_COLUMNS],
         rows,
+    )
+
+
+def print_import(options: measure.Options, checkout: Path) -> None:
+    """Compare the CPU time of `import journal` in a new process."""
+    with tempfile.TemporaryDirectory(dir=options.disk) as cache:
+        paths = {"before": checkout.resolve(), "after": CHECKOUT}
+        cases = {name: partial(_import_ms, path, cache) for name, path in paths.items()}
+        measure.in_rounds(cases, 1)  # Compile the bytecode, which only one of the checkouts may have.
+        times = measure.in_rounds(cases, options.rounds * IMPORTS_PER_ROUND)
+    measure.print_table(
+        "Milliseconds of CPU time in a new process. Lower is better.",
+        ["Statement", "Baseline", "Now", *measure.RATIO_COLUMNS],
+        [["`import journal`", *measure.growth(times["before"], times["after"], IMPORT_TARGET)]],
+    )
+
+
+def _import_ms(checkout: Path, cache: str) -> float:
+    variables = {"PYTHONPATH": str(checkout), "PYTHONPYCACHEPREFIX": cache, "PYTHONDONTWRITEBYTECODE": ""}
+    return 1000 * float(
+        subprocess.check_output([sys.executable, "-P", "-c", _TIMED_IMPORT], env=os.environ | variables)
     )
 
 

@@ -1,6 +1,7 @@
-"""A request's time in a journal that has compacted streams."""
+"""A request's time in a journal that has compacted streams, and that of an idle `recover` after many effects."""
 
 import time
+from collections.abc import Callable
 from functools import partial
 from statistics import median
 
@@ -38,3 +39,21 @@ def request_ms(journal: Journal) -> float:
     if sent != list(range(REQUESTS)):
         raise RuntimeError(f"the requests sent {sent} instead of each event once")
     return median(times) * 1000
+
+
+def idle_recovery(journal: Journal, effects: int) -> Callable[[], float]:
+    """Run effects, and return a function that returns the median milliseconds of a `recover` with nothing to do."""
+    recover = partial(journal.recover, intents=partial(intents, lambda _: "receipt"))
+    journal.append_all("orders", [(str(number), number) for number in range(effects)])
+    cursor = recover(0)
+
+    def idle_ms() -> float:
+        nonlocal cursor
+        times = []
+        for _ in range(REQUESTS):
+            started = time.perf_counter()
+            cursor = recover(cursor)
+            times.append(time.perf_counter() - started)
+        return median(times) * 1000
+
+    return idle_ms

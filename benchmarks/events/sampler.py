@@ -168,8 +168,8 @@ CALLS_COMPARED: Workloads = {
     "`load` of 10 events, not cached": (_load_uncached, 1.05),
     "`read` of 50 events": (_read, 1.05),
     "`recover`, for each new effect": (_recover, 1.05),
-    "A job with a step and two effects": (partial(_job, sleeps=False), 1.15),
-    "The same with a short sleep": (partial(_job, sleeps=True), 1.15),
+    "A job with a step and two effects": (partial(_job, sleeps=False), 1.05),
+    "The same with a short sleep": (partial(_job, sleeps=True), 1.05),
 }
 STATES_COMPARED: Workloads = {
     f"`load` of a list that grows to {REBUILD_EVENTS} items, for each event": (

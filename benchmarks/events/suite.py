@@ -80,7 +80,13 @@ class Comparison:
             self._run_nearest()
 
     def _run_nearest(self) -> None:
-        parts = {"history": self._history, "types": self._types, "execute": self._execute, "open": self._open}
+        parts = {
+            "history": self._history,
+            "idle": self._idle,
+            "types": self._types,
+            "execute": self._execute,
+            "open": self._open,
+        }
         if self.url:
             parts["gaps"] = self._gaps
         for name, part in parts.items():
@@ -89,6 +95,8 @@ class Comparison:
         if self.options.baseline and self.options.selects("baseline"):
             self._progress("Baseline")
             baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.CALLS_COMPARED)
+            if not self.url:
+                baseline.print_import(self.options, self.options.baseline)
         if self.options.baseline and self.options.selects("states"):
             self._progress("States")
             baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.STATES_COMPARED)
@@ -177,6 +185,21 @@ class Comparison:
             "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
             ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],
             rows,
+        )
+
+    def _idle(self) -> None:
+        self._progress("Idle")
+        few, many = (10, 100) if self.options.quick else (10, 4_000)
+        with ExitStack() as stack:
+            cases = {}
+            for count in (few, many):
+                opened = stack.enter_context(journal.open(self._new_location(stack)))
+                cases[count] = history.idle_recovery(opened, count)
+            times = measure.in_rounds(cases, self.options.rounds)
+        measure.print_table(
+            "Milliseconds for a `recover` with nothing to do, from the cursor that the last one returned. Lower is better.",
+            ["History", f"After {few}", f"After {many:,}", *measure.RATIO_COLUMNS],
+            [["Effects", *measure.growth(times[few], times[many], 3)]],
         )
 
     def _types(self) -> None:
