@@ -19,6 +19,7 @@ SUITES = {
     "events": "events.suite",
     "jobs": "jobs.suite",
     "lock": "lock",
+    "standby": "standby.suite",
     "flow": "jobs.flow",
     "service": "service",
     "backlog": "jobs.backlog",
@@ -61,8 +62,8 @@ def main() -> None:
         type=float,
         action="append",
         metavar="MS",
-        help="milliseconds to add to each round trip to PostgreSQL in `events` and `jobs`; "
-        "can be repeated (default: 0 and 2)",
+        help="milliseconds to add to each round trip to PostgreSQL in `events` and `jobs`, "
+        "or to its standby in `standby`; can be repeated (default: 0 and 2)",
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")

@@ -1,4 +1,4 @@
-"""A private PostgreSQL cluster, and a relay that adds network latency."""
+"""A private PostgreSQL cluster, its standby, and a relay that adds network latency."""
 
 import os
 import select
@@ -14,9 +14,11 @@ from pathlib import Path
 from statistics import median
 
 from tests.support import postgres
+from tests.support.threads import wait_until
 
 DEFAULTS = {"shared_buffers": "128MB", "max_wal_size": "1GB", "min_wal_size": "80MB"}
 """PostgreSQL's defaults for the settings that the tests reduce."""
+_CONNECTIONS_MAX = 300
 
 
 @contextmanager
@@ -28,7 +30,7 @@ def primary(directory: Path) -> Iterator[postgres.Cluster]:
     postgres.run("initdb", directory / "template", "-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync")
     cluster = postgres.Cluster()
     try:
-        cluster.start(**DEFAULTS, max_connections=300)
+        cluster.start(**DEFAULTS, max_connections=_CONNECTIONS_MAX)
         yield cluster
     finally:
         cluster.stop()
@@ -50,6 +52,29 @@ def distant(cluster: postgres.Cluster, milliseconds: float) -> Iterator[str]:
         finally:
             process.kill()
             process.join()
+
+
+@contextmanager
+def synchronous_standby(cluster: postgres.Cluster, milliseconds: float) -> Iterator[None]:
+    """Make the cluster's commits wait for a new standby, whose confirmations are delayed."""
+    with distant(cluster, milliseconds) as url:
+        standby = postgres.Cluster(standby_of=cluster)
+        # This file has the address of the base backup, and overrides the settings of `start`.
+        with (standby.directory / "postgresql.auto.conf").open("a") as file:
+            file.write(f"primary_conninfo = '{url}'\n")
+        try:
+            standby.start(**DEFAULTS, max_connections=_CONNECTIONS_MAX)
+            _set_synchronous_standbys(cluster, "*")
+            wait_until(lambda: postgres.sql(cluster.url, "SELECT sync_state FROM pg_stat_replication") == [("sync",)])
+            yield
+        finally:
+            standby.stop()
+            _set_synchronous_standbys(cluster, "")
+
+
+def _set_synchronous_standbys(cluster: postgres.Cluster, names: str) -> None:
+    postgres.sql(cluster.url, f"ALTER SYSTEM SET synchronous_standby_names = '{names}'")
+    postgres.sql(cluster.url, "SELECT pg_reload_conf()")
 
 
 def round_trip_time(url: str) -> str:

@@ -5,9 +5,9 @@ import logging
 import sqlite3
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,7 +15,7 @@ THREADS = 8
 CREATE_TABLE = "CREATE TABLE IF NOT EXISTS guests (number integer)"
 """The table has no key, so that the check finds a repeated row."""
 _WAIT_SECONDS_MAX = 60
-_SETTLE_SECONDS = 0.1
+SETTLE_SECONDS = 0.1
 """The time for a system to record the outcomes of the last effects."""
 
 
@@ -43,16 +43,18 @@ class Observer:
 
     def __init__(self) -> None:
         self.effect_seconds = 0.0
+        self.units = 0
         self.mails: list[int] = []
         self._mailed_at: list[Future[float]] = []
         self._stored_at: list[Future[float]] = []
 
     def new_units(self, count: int) -> range:
         """Return unused numbers."""
-        first = len(self._mailed_at)
+        first = self.units
+        self.units += count
         self._mailed_at += [Future() for _ in range(count)]
         self._stored_at += [Future() for _ in range(count)]
-        return range(first, first + count)
+        return range(first, self.units)
 
     def mail(self, number: int) -> None:
         """Perform a unit's effect."""
@@ -67,9 +69,13 @@ class Observer:
 
     def wait(self, number: int) -> float:
         """Wait for a unit's effect and row, and return the time of the later one."""
+        return max(self.wait_for_each(number))
+
+    def wait_for_each(self, number: int) -> tuple[float, float]:
+        """Wait for a unit's effect and row, and return both times."""
         mailed_at = self._mailed_at[number].result(_WAIT_SECONDS_MAX)
         stored_at = self._stored_at[number].result(_WAIT_SECONDS_MAX)
-        return max(mailed_at, stored_at)
+        return mailed_at, stored_at
 
 
 def prepare_process(checkout: Path) -> None:
@@ -100,23 +106,29 @@ def run_round(
     library: str, location: str, cases: Sequence[Case], server_cpu: Callable[[], float]
 ) -> dict[Case, Result]:
     """Start a library's service in an empty location, warm it up, and measure each case."""
+    cases = [Case("Warm-up", 4 * THREADS), *cases]
+    with serving(library, location) as (book, observer):
+        return {case: _measure(case, book, observer, server_cpu) for case in cases}
+
+
+@contextmanager
+def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], object], Observer]]:
+    """Run a library's service, and provide its command. Afterwards, check that each unit has one effect and one row."""
     with closing(connect(location)) as db:
         db.execute(CREATE_TABLE)
         db.commit()
 
     observer = Observer()
     module = importlib.import_module(f"benchmarks.unit.with_{library}")
-    cases = [Case("Warm-up", 4 * THREADS), *cases]
     with module.service(location, observer) as book:
-        results = {case: _measure(case, book, observer, server_cpu) for case in cases}
+        yield book, observer
 
     with closing(connect(location)) as db:
         rows = [number for (number,) in db.execute("SELECT number FROM guests")]
-    units = sum(case.units for case in cases)
+    units = observer.units
     for kind, numbers in (("effect", observer.mails), ("row", rows)):
         if sorted(numbers) != list(range(units)):
             raise RuntimeError(f"{library} did not produce one {kind} for each of {units} units: {sorted(numbers)}")
-    return results
 
 
 def _measure(case: Case, book: Callable[[int], object], observer: Observer, server_cpu: Callable[[], float]) -> Result:
@@ -142,7 +154,7 @@ def _measure(case: Case, book: Callable[[int], object], observer: Observer, serv
     delays = [observer.wait(number) - due for number, due in zip(numbers, due_times, strict=True)]
     seconds = max(time.perf_counter() - started, case.units * case.interval_seconds)
 
-    time.sleep(_SETTLE_SECONDS)
+    time.sleep(SETTLE_SECONDS)
     client_seconds = time.process_time() - client_before
     server_seconds = server_cpu() - server_before
     return Result(case.units / seconds, delays, client_seconds / case.units, server_seconds / case.units)

@@ -1,7 +1,8 @@
 """Compare the unit with DBOS, `eventsourcing` and an earlier version, and print the tables."""
 
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import NamedTuple
 
 from benchmarks import measure, servers
 from benchmarks.jobs.fleet import CHECKOUT, Places, new_location, server_cpu_seconds
-from benchmarks.unit import load
+from benchmarks.unit import apart, load
 from benchmarks.unit.load import Case, Result
 from tests.support.postgres import Cluster, programs
 
@@ -21,9 +22,15 @@ CASES = {
     "flat": Case("Flat out", 160),
     "slow": Case("Flat out, effect of 20 ms", 100, effect_seconds=0.02),
 }
-TARGETS = {("dbos", CASES["single"].name): 1, ("dbos", CASES["flat"].name): 2}
-"""The lowest acceptable ratios of the journal's rate to a peer's."""
+APART = CASES["fixed"]._replace(units=40)
+"""The load of the part `apart`, whose worker is in another process than its commands."""
+FLAT_TARGET = 2.5
+"""The lowest acceptable ratio of the journal's rate to that of DBOS, flat out."""
 PEERS = ("dbos", "eventsourcing")
+_ENDS = ("Until the effect starts", "Until the row")
+"""The label of each field of `apart.Delays`."""
+_BASELINE_TARGET = "The median round must be no slower than the baseline's slowest."
+_BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", *measure.RATIO_COLUMNS)
 
 
 class System(NamedTuple):
@@ -33,29 +40,32 @@ class System(NamedTuple):
     store: str
 
 
+class Runner(NamedTuple):
+    """The process of a system, the checkout from which it imports the journal, and the place of its databases."""
+
+    process: ProcessPoolExecutor
+    checkout: Path
+    place: Cluster | Path
+
+
 Results = dict[System, list[Result]]
 """The rounds of one case."""
 
 
 def run(options: measure.Options) -> None:
-    """Measure the cases whose names match `--only`."""
+    """Measure the parts whose names match `--only`."""
     cases = [case for part, case in CASES.items() if options.selects(part)]
-    if not cases:
+    if not cases and not options.selects("apart"):
         return
-    if options.quick:
-        cases = [case._replace(units=load.THREADS) for case in cases]
-
-    rounds = _measure(options, cases)
-    results: dict[Case, Results] = {}
-    for case in cases:
-        results[case] = {system: [each[case] for each in rounds[system]] for system in rounds}
-        _print_case(case, results[case])
-    _print_peers(results)
-    if options.baseline:
-        _print_baseline(results)
+    with _started(options) as runners:
+        if cases:
+            _together(options, runners, cases)
+        if options.selects("apart"):
+            _apart(options, runners)
 
 
-def _measure(options: measure.Options, cases: list[Case]) -> dict[System, list[dict[Case, Result]]]:
+@contextmanager
+def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
     checkouts = {"journal": CHECKOUT}
     if options.baseline:
         checkouts["baseline"] = options.baseline.resolve()
@@ -75,22 +85,80 @@ def _measure(options: measure.Options, cases: list[Case]) -> dict[System, list[d
                     facts.append(f"The version of {peer} is {version}.")
         print("\nA unit is one command, its effect and its row.", *facts)
 
-        calls = {}
+        runners = {}
         for system in systems:
             checkout = checkouts.get(system.name, CHECKOUT)
             process = ProcessPoolExecutor(1, get_context("spawn"), load.prepare_process, (checkout,))
-            stack.enter_context(process)
-            calls[system] = partial(_run_round, process, system, places[system.store], cases)
-        return measure.in_rounds(calls, options.rounds)
+            runners[system] = Runner(stack.enter_context(process), checkout, places[system.store])
+        yield runners
 
 
-def _run_round(
-    process: ProcessPoolExecutor, system: System, place: Cluster | Path, cases: list[Case]
-) -> dict[Case, Result]:
+def _together(options: measure.Options, runners: dict[System, Runner], cases: list[Case]) -> None:
+    """Measure the cases in which one process runs the commands and the background work."""
+    if options.quick:
+        cases = [case._replace(units=load.THREADS) for case in cases]
+    calls = {system: partial(_run_round, system, runner, cases) for system, runner in runners.items()}
+    rounds = measure.in_rounds(calls, options.rounds)
+
+    results: dict[Case, Results] = {}
+    for case in cases:
+        results[case] = {system: [each[case] for each in rounds[system]] for system in rounds}
+        _print_case(case, results[case])
+    _print_peers(results)
+    if options.baseline:
+        _print_baseline(results)
+
+
+def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, Result]:
     measure.progress(f"unit: {system.name} on {system.store}")
     library = system.name if system.name in PEERS else "journal"
-    with new_location(place) as location:
-        return process.submit(load.run_round, library, location, cases, partial(server_cpu_seconds, place)).result()
+    server_cpu = partial(server_cpu_seconds, runner.place)
+    with new_location(runner.place) as location:
+        return runner.process.submit(load.run_round, library, location, cases, server_cpu).result()
+
+
+def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
+    """Measure the journal's delays with the worker in a separate process."""
+    case = APART._replace(units=load.THREADS) if options.quick else APART
+    calls = {
+        system: partial(_run_apart_round, system, runner, case)
+        for system, runner in runners.items()
+        if system.name not in PEERS
+    }
+    rounds = measure.in_rounds(calls, options.rounds)
+
+    rows = []
+    medians: dict[tuple[str, System], list[float]] = {}
+    for system, results in rounds.items():
+        row = list(system)
+        for end, series in zip(_ENDS, zip(*results, strict=True), strict=True):
+            medians[end, system] = [1000 * median(delays) for delays in series]
+            all_delays = [delay for delays in series for delay in delays]
+            row += [measure.spread(medians[end, system]), f"{1000 * _percentile_99(all_delays):.1f}"]
+        rows.append(row)
+    measure.print_table(
+        f"The worker in a separate process, at {case.name}, with {case.units} units in each round. "
+        "Times are the median milliseconds of a round.",
+        ["System", "Store", _ENDS[0], "99th percentile", _ENDS[1], "99th percentile"],
+        rows,
+    )
+    if options.baseline:
+        rows = [
+            [end, system.store, *_against_baseline(before, medians[end, System("journal", system.store)])]
+            for (end, system), before in medians.items()
+            if system.name == "baseline"
+        ]
+        measure.print_table(f"The same delays against the baseline. {_BASELINE_TARGET}", _BASELINE_COLUMNS, rows)
+
+
+def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Delays:
+    measure.progress(f"unit: {system.name} on {system.store}, with a separate worker")
+    with new_location(runner.place) as location:
+        return runner.process.submit(apart.run_round, runner.checkout, location, case).result()
+
+
+def _percentile_99(delays: list[float]) -> float:
+    return quantiles(delays, n=100, method="inclusive")[98]
 
 
 def _rates(rounds: list[Result]) -> list[float]:
@@ -103,7 +171,7 @@ def _print_case(case: Case, results: Results) -> None:
         delays = [delay for each in rounds for delay in each.delays]
         times = [
             median(delays),
-            quantiles(delays, n=100, method="inclusive")[98],
+            _percentile_99(delays),
             median(each.client_cpu for each in rounds),
             median(each.server_cpu for each in rounds),
         ]
@@ -115,6 +183,16 @@ def _print_case(case: Case, results: Results) -> None:
     )
 
 
+def _against_peer(case: Case, peer: str, ours: list[float], theirs: list[float]) -> list[str]:
+    if peer == "dbos" and case.name == CASES["flat"].name:
+        return measure.compare(ours, theirs, FLAT_TARGET)
+    cells = measure.compare(ours, theirs)
+    if peer == "dbos" and case.name == CASES["single"].name:
+        is_always_ahead = min(measure.ratios(ours, theirs)) > 1
+        cells[-1] = f"> 1 in every round: {'met' if is_always_ahead else '**missed**'}"
+    return cells
+
+
 def _print_peers(results: dict[Case, Results]) -> None:
     rows = []
     for case, systems in results.items():
@@ -123,8 +201,7 @@ def _print_peers(results: dict[Case, Results]) -> None:
         for system, rounds in systems.items():
             if system.name in PEERS:
                 ours = systems[System("journal", system.store)]
-                target = TARGETS.get((system.name, case.name))
-                rows.append([case.name, system.name, *measure.compare(_rates(ours), _rates(rounds), target)])
+                rows.append([case.name, system.name, *_against_peer(case, system.name, _rates(ours), _rates(rounds))])
     if rows:
         header = ["Case", "Peer", "Journal", "Peer's rate", *measure.RATIO_COLUMNS]
         measure.print_table("Units per second on PostgreSQL against the other libraries.", header, rows)
@@ -136,6 +213,12 @@ def _milliseconds(case: Case, rounds: list[Result]) -> list[float]:
     return [1000 / rate for rate in _rates(rounds)]
 
 
+def _against_baseline(before: list[float], now: list[float]) -> list[str]:
+    ratio = measure.spread(measure.ratios(now, before), ".2f")
+    verdict = measure.at_most(round(median(now), 1), round(max(before), 1))
+    return [measure.spread(before), measure.spread(now), ratio, verdict]
+
+
 def _print_baseline(results: dict[Case, Results]) -> None:
     rows = []
     for case, systems in results.items():
@@ -143,12 +226,10 @@ def _print_baseline(results: dict[Case, Results]) -> None:
             if system.name == "baseline":
                 before = _milliseconds(case, rounds)
                 now = _milliseconds(case, systems[System("journal", system.store)])
-                ratio = measure.spread(measure.ratios(now, before), ".2f")
-                verdict = measure.at_most(round(median(now), 1), round(max(before), 1))
-                rows.append([case.name, system.store, measure.spread(before), measure.spread(now), ratio, verdict])
+                rows.append([case.name, system.store, *_against_baseline(before, now)])
     measure.print_table(
         "Milliseconds of elapsed time per unit, or of median delay if the rate is fixed. Lower is better. "
-        "The median round must be no slower than the baseline's slowest.",
-        ["Case", "Store", "Baseline", "Now", *measure.RATIO_COLUMNS],
+        f"{_BASELINE_TARGET}",
+        _BASELINE_COLUMNS,
         rows,
     )

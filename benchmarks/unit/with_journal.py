@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import journal
+from benchmarks import versions
 from benchmarks.unit import load
 from journal import App, Committed, Reducer, Refused, Transaction
 
@@ -18,11 +20,25 @@ class Booked:
     number: int
 
 
+_OPTIONS = versions.events_option(Booked) | {"state": Reducer(initial=int, apply=lambda count, _: count + 1, type=int)}
+
+
 def _book(tx: Transaction, number: int) -> None:
     stream = f"seat-{number}"
     if tx.load(stream):
         raise Refused(f"seat {number} is taken")
     tx.append(stream, Booked(number))
+
+
+def _journal_location(location: str) -> str:
+    return location if location.startswith("postgresql:") else str(Path(location, "journal"))
+
+
+@contextmanager
+def caller(location: str) -> Iterator[Callable[[int], object]]:
+    """Provide the command in a process without a worker."""
+    with journal.open(_journal_location(location), **_OPTIONS) as opened:
+        yield lambda number: opened.execute(_book, number, key=str(number))
 
 
 @contextmanager
@@ -38,10 +54,8 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
         else:
             borrow = partial(nullcontext, stack.enter_context(closing(load.connect(location))))
             insert = "INSERT INTO guests VALUES (?)"
-            location = str(Path(location, "journal"))
 
-        bookings = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
-        app = App(location, events=Booked, state=bookings, concurrency=load.THREADS)
+        app = App(_journal_location(location), concurrency=load.THREADS, **_OPTIONS)
         stack.callback(app.close)
         uncommitted: list[int] = []
 
@@ -56,14 +70,15 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
         def mail(number: int) -> None:
             observer.mail(number)
 
-        @app.reaction(Booked)
+        @versions.reaction(app, Booked)
         def confirm(event: Committed[Booked]) -> None:
-            mail(event.data.number)
+            mail(versions.data_of(event).number)
 
         @app.read_model(connect, reset=["DROP TABLE IF EXISTS guests", load.CREATE_TABLE])
         def guests(db: Any, event: Committed[Booked]) -> None:
-            db.execute(insert, (event.data.number,))
-            uncommitted.append(event.data.number)
+            number = versions.data_of(event).number
+            db.execute(insert, (number,))
+            uncommitted.append(number)
 
         with app.worker():
             yield lambda number: app.journal.execute(_book, number, key=str(number))
