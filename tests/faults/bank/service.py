@@ -39,7 +39,7 @@ bank: Any = importlib.import_module("bank")
 app = bank.app
 api = bank.api
 real_execute = app.journal_async.execute
-real_copies = relay._copies
+real_relay_write = relay._write
 real_send = smtp.send
 
 
@@ -90,10 +90,11 @@ def send(connection: Any, message: Message) -> str:
         return real_send(connection, message)
 
 
-def copies(*arguments: Any) -> Any:
-    if records := real_copies(*arguments):
-        reach("mid-relay")  # The relay has checked its cursors, and has not committed the jobs.
-    return records
+def relay_write(*arguments: Any) -> Any:
+    write = real_relay_write(*arguments)
+    if write.records:
+        reach("mid-relay")  # The relay has read its cursors, and has not committed the jobs.
+    return write
 
 
 def trace(statement: str) -> None:
@@ -126,7 +127,7 @@ class Connection(sqlite3.Connection):
 
 
 app.journal_async.execute = execute
-mock.patch.object(relay, "_copies", copies).start()
+mock.patch.object(relay, "_write", relay_write).start()
 mock.patch.object(smtp, "send", send).start()
 mock.patch.object(sqlite3, "connect", partial(sqlite3.connect, factory=Connection)).start()
 api.post("/rebuild")(post_rebuild)

@@ -189,6 +189,10 @@ class Backlog(Lane):
         first = next(iter(self._unrecorded), None)
         return self._through if first is None else first - 1
 
+    def is_recorded_through(self, position: int) -> bool:
+        """Return whether all jobs through a position had a record in the states of `basis`."""
+        return self._reached() >= position
+
     def take_cursor(self) -> int | None:
         """Return the position to save as the handler's cursor, if it is time to. The write needs `basis`."""
         reached = self._reached()
