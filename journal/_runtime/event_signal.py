@@ -2,8 +2,8 @@
 
 A signal has a position, and a reader ignores it if it has already read the log that far. The handle's own commits, the
 notices of other handles and the workers' polls give the signal. A notice may be false, and a crash may lose its commit.
-So only the polls provide the guarantee: after a poll, each event that it could see has had a signal since its commit,
-with its own position or a higher one.
+So only the polls provide the guarantee. Once a poll has seen an event, that poll or the next one ensures that the event
+has had a signal since its commit, with its own position or a higher one.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class EventSignal:
         self._store = store
         self._restored_at = store.restored_at
         self._checked = 0  # a durable position through which the polls have provided their guarantee
+        self._polled_head = 0
+        self._noticed = 0  # the position of the latest notice
         self._own = range(0)  # the positions of this handle's latest adjacent commits
         self._unconfirmed: list[int] = []
         self._found_at = -math.inf
@@ -57,6 +59,7 @@ class EventSignal:
         """Give the signal for a notice of an event at or before a position, or leave that to the next poll."""
         if not self._note_position(position):
             return
+        self._noticed = position
         known_head = self._store.known_head()
         self._unconfirmed = [each for each in self._unconfirmed if each > known_head]
         if len(self._unconfirmed) < _UNCONFIRMED_MAX:
@@ -78,6 +81,9 @@ class EventSignal:
 
         `announced_before` is the value of `announced` before that read.
         """
+        noticed = self._noticed
+        has_new_notice = self._polled_head < noticed <= head
+        self._polled_head = head
         restored_at = self._store.restored_at
         if restored_at != self._restored_at or head < self._checked:
             self._restored_at = restored_at
@@ -89,10 +95,12 @@ class EventSignal:
             self.announced = 0
         elif announced_before > self._checked:  # The notices are true again.
             self._unconfirmed = []
-        if head > self._checked:
-            self._signal_through(head)
+        # While notices arrive, the next one probably covers the rest of the log, which saves a search.
+        through = noticed if has_new_notice else head
+        if through > self._checked:
+            self._signal_through(through)
             # A crash could replace the records after the durable head, and restore the head before the next poll.
-            checked = min(head, self._store.known_head()) if self._store.is_remote else head
+            checked = min(through, self._store.known_head()) if self._store.is_remote else through
             if self._store.restored_at == restored_at:
                 self._checked = checked
 

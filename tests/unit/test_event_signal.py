@@ -100,11 +100,12 @@ def act(log: Log, choices: random.Random) -> None:
             log.restore(choices.randint(1, len(log.records)))
 
 
-def test_no_history_hides_an_event_from_the_next_poll() -> None:
+def test_no_history_hides_an_event_from_the_next_two_polls() -> None:
     for seed in range(2_000):
         log, choices = Log(), random.Random(seed)
         for _ in range(choices.randint(2, 10)):
             act(log, choices)
+        log.poll()
         log.poll()
         log.read()
         assert not log.has_unread_event(), seed
@@ -165,6 +166,28 @@ def test_poll_does_not_search_announced_events_or_own_commits() -> None:
         log.poll()
         log.read()
     assert (log.reads, log.searches) == (10, 0)
+
+
+def test_poll_does_not_search_while_each_poll_has_a_new_notice() -> None:
+    log = Log()
+    for _ in range(10):
+        log.signal.announce(log.add(is_event=True))
+        log.add(is_event=False)
+        log.poll()
+        log.read()
+    assert (log.reads, log.searches) == (10, 0)
+
+
+def test_false_notices_just_below_an_event_delay_it_by_one_poll_at_most() -> None:
+    log = Log()
+    first, second, _ = (log.add(is_event=False) for _ in range(3))
+    log.read_records = log.records.copy()
+    log.add(is_event=True)
+    for position in (first, second):
+        log.signal.announce(position)
+        log.poll()
+        log.read()
+    assert not log.has_unread_event()
 
 
 def test_true_notices_need_no_poll() -> None:

@@ -214,7 +214,9 @@ def test_isolated_job_starts_after_the_endings_of_others_and_runs_alone(shop: Sh
             other.open()
             wait_until(lambda: worker._slots._ended)
             worker._services.request_relay()
-            races.after(Services, "_start_claimed_jobs", lambda: is_started_early.append(worker._slots.tasks[0].started_at))
+            races.after(
+                Services, "_start_claimed_jobs", lambda: is_started_early.append(worker._slots.tasks[0].started_at)
+            )
 
         races.before(Dispatcher, "_current_services", end_other_before_a_round_of_the_relay)
         isolated.wait_until_entered()
