@@ -16,6 +16,7 @@ def events_option(events: object) -> dict[str, Any]:
     return {"operation" if _IS_0_7 else "events": events}
 
 
-def reaction(app: Any, event_type: type) -> Any:
+def reaction(app: Any, event_type: type) -> Callable[[Callable[..., Any]], Any]:
     """Return the decorator that declares a reaction."""
-    return app.handler(on=event_type) if _IS_0_7 else app.reaction(event_type)
+    declare: Callable[[Callable[..., Any]], Any] = app.handler(on=event_type) if _IS_0_7 else app.reaction(event_type)
+    return declare
