@@ -155,17 +155,20 @@ def shop(path: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     threads = SimpleNamespace(Event=lambda: Flag(timeline, clears=False), Thread=threading.Thread)
     monkeypatch.setattr(projection_thread, "threading", threads)
 
+    counts: Counter[str] = Counter()
+
     def count(cls: type, method: str, name: str) -> None:
         original: Callable[..., Any] = getattr(cls, method)
 
         def counted(*arguments: Any, **options: Any) -> Any:
-            shop.counts[name] += 1
+            counts[name] += 1
             return original(*arguments, **options)
 
         monkeypatch.setattr(cls, method, counted)
 
     with contextlib.ExitStack() as stack:
         shop = Shop(path, tmp_path / "shop.db", stack, timeline)
+        shop.counts = counts
         count(Projection, "attempt", "transactions")
         count(Relay, "advance", "relays")
         count(services.Services, "poll", "polls")
