@@ -131,21 +131,21 @@ class EventSignal:
 
 
 class PendingSignal:
-    """The signals that one reader has not yet considered."""
+    """The signals that one reader has not yet considered. `position` is the highest of their positions, or 0."""
 
     def __init__(self) -> None:
-        self._position = 0
+        self.position = 0
         self._lock = threading.RLock()  # A signal handler may commit while its thread holds this.
 
     def add(self, position: int) -> None:
         """Add a signal. Any thread may call this."""
         with self._lock:
-            self._position = max(self._position, position)
+            self.position = max(self.position, position)
 
     def take(self) -> int:
         """Remove the signals, so that a false one causes only one read. Return their highest position, or 0."""
         with self._lock:
-            position, self._position = self._position, 0
+            position, self.position = self.position, 0
         return position
 
 
