@@ -114,7 +114,7 @@ def test_statements_and_commits_of_a_booking(
         stored.append(event.data.number)
 
     def is_idle() -> bool:
-        [worker] = app._opener.workers
+        worker: Any = next(iter(app._opener.workers))
         is_completion_lingering = completion_seconds > 0 and bool(worker._lingering)
         has_job_ended = is_completion_lingering or not app._opener.get().executing
         return has_job_ended and read_model.is_waiting
