@@ -1,8 +1,9 @@
 """The relay's commit claims the jobs that it creates, and includes the completions that have waited for it."""
 
 import contextlib
+import copy
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -25,8 +26,10 @@ from journal.app.worker.dispatcher import Dispatcher
 from journal.app.worker.services import Services
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.standby import Standby
 from tests.support.threads import BlockingStub, wait_for, wait_until
 
+DAY = 86_400
 AFTER_READS = (relay, "_plan_write")
 """The point between the relay's reads and its commit."""
 
@@ -51,8 +54,8 @@ class Shop:
         self.gates: dict[str, Any] = {}
         self.commits: list[list[str]] = []
 
-    def deploy(self, concurrency: int = 4, **options: Any) -> App:
-        self.app = self.site.deploy(events=Placed, concurrency=concurrency)
+    def deploy(self, concurrency: int = 4, periods: Mapping[str, Any] = {}, **options: Any) -> App:
+        self.app = self.site.deploy(events=Placed, concurrency=concurrency, **periods)
         if options.get("limit"):
             options["limit"] = self.app.limit("one", concurrency=1)
 
@@ -99,6 +102,14 @@ class Shop:
     def write(self, write: Write) -> None:
         """Commit a write of which the worker is not told, as if another process had made it."""
         assert isinstance(self.app.journal._handle.group.commit_one(write), Receipt)
+
+    def create_jobs(self) -> None:
+        """Run the relay as if in another process, which claims nothing and does not tell the worker."""
+        session = self.app._opener.get()
+        app = copy.copy(session.app)
+        app.on_submission = lambda _: None
+        other = Relay(app, session.handle.hooks.schema, app.handlers.values())
+        assert session.run(other.advance())
 
     def add_deaths(self, event: Committed, deaths: int) -> None:
         """Make a new job look as if its process had died some times."""
@@ -402,9 +413,9 @@ def test_job_that_another_process_has_added_is_not_skipped(shop: Shop, races: Ra
     with shop.working():
         payload = msgspec.json.encode(msgspec.structs.replace(shop.place("first"), op_id="other"))
         shop.wait_until_recorded("completed first")
-        copy = OperationRecord("on/mail", 1, "orders/1/other", "", shop.site.clock(), digest(payload), payload)
+        job = OperationRecord("on/mail", 1, "orders/1/other", "", shop.site.clock(), digest(payload), payload)
 
-        races.before(*point, lambda: shop.write(Write(records=[copy])))
+        races.before(*point, lambda: shop.write(Write(records=[job])))
         shop.place("a")
         shop.wait_until_recorded("completed other", "completed a")
 
@@ -433,6 +444,80 @@ def test_job_is_not_claimed_again_if_another_process_was_first(shop: Shop, races
 
     assert shop.started == ([] if action == "cancel" else ["a"])
     assert sum(commit.count("created a") for commit in shop.commits) == 1
+
+
+@pytest.mark.lmdb
+def test_job_is_not_claimed_again_if_another_process_ran_it_and_it_was_forgotten(shop: Shop, races: Races) -> None:
+    shop.deploy(periods={"retention": DAY, "forget_after": 2 * DAY})
+    is_forgotten = threading.Event()
+
+    def overtake() -> None:
+        shop.app.recover()
+        shop.site.recover(after=30 * DAY)  # It expires.
+        shop.site.recover(after=30 * DAY)  # It is forgotten.
+        is_forgotten.set()
+
+    with shop.working():
+        races.before(*AFTER_READS, overtake)
+        shop.place("a")
+        wait_for(is_forgotten)
+        shop.wait_for_round()
+
+    assert shop.site.admin.jobs(handler="mail").jobs == []
+    assert shop.started == ["a"]
+
+
+@pytest.mark.lmdb
+def test_job_whose_claim_was_lost_in_a_failover_is_not_skipped(
+    shop: Shop, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.site.location = ":memory:"
+    shop.deploy().recover()
+    j = shop.app.journal
+    shop.place("a")
+    shop.create_jobs()
+    standby = Standby(j, monkeypatch)
+    shop.app.recover()
+    is_promoted = threading.Event()
+
+    def fail_over() -> None:
+        """Lose the run of "a". Then store "b" and its job again, just as the relay is about to."""
+        lost_head = j.head()
+        standby.promote()
+        while j.head() < lost_head - 1:
+            j.step(f"filler-{j.head()}", lambda: None)
+        assert shop.place("b").position == lost_head
+        shop.create_jobs()
+        is_promoted.set()
+
+    with shop.working() as worker:
+        wait_until(lambda: worker._services.queue._head == j.head())
+        races.before(*AFTER_READS, fail_over)
+        shop.place("b")
+        wait_for(is_promoted)
+        wait_until(lambda: len(shop.started) == 3)
+
+    assert sorted(shop.started) == ["a", "a", "b"]
+
+
+@pytest.mark.lmdb  # Only `cluster` is used.
+@pytest.mark.usefixtures("long_wait")
+def test_job_is_not_claimed_directly_if_a_crash_has_lost_what_the_worker_read_of_the_backlog(
+    shop: Shop, cluster: Site, races: Races
+) -> None:
+    """The claim would move the handler's cursor past the jobs whose records were lost."""
+    shop.site = cluster
+    shop.deploy()
+    shop.place("a")
+    lost_state = (1, bytes(16))
+    with shop.app.worker():
+        worker: Any = next(iter(shop.app._opener.workers))
+        wait_until(lambda: worker._lingering)
+        races.before(*AFTER_READS, lambda: worker._services.queue._lanes["mail"][b""].basis.add(lost_state))
+        shop.place("b")
+        shop.wait_until_recorded("running b")
+
+    assert shop.claimed_directly() == []
 
 
 def test_job_runs_once_if_another_commit_has_taken_its_expected_position(cluster: Site, races: Races) -> None:
