@@ -136,7 +136,7 @@ class Shop:
             return self.j.append(stream, Sold(number), op_id=str(number)).position
 
     def announce(self, position: int) -> None:
-        self.j._handle.watcher.announce(position)
+        self.j._handle.watcher.events.announce(position)
         self.advance()
 
     def rows(self) -> list[int]:

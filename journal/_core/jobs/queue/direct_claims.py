@@ -59,6 +59,7 @@ class DirectClaim:
             self._guards[group_key] = 0
 
         # The handler's cursor moves past these jobs, so the stream must have gained no others.
+        # A guard counts sequences downwards from `EMPTY_STREAM`, so each job lowers it by one.
         stream_key = store.STREAMS + copy.stream.encode()
         before = store.EMPTY_STREAM - self._relayed.ends[copy.stream].sequence
         self._guards[stream_key] = self._guards.get(stream_key, before) - 1
