@@ -21,6 +21,8 @@ from journal.errors import CompactedCursorError, CorruptRecordError
 
 _POLL_SECONDS_MIN: Final = 0.01
 """The pause between a worker's polls while they find events that nothing has announced."""
+_LOCAL_POLL_SECONDS_MIN: Final = 0.005
+"""The same for a local store, which has no notices and whose polls cost little."""
 _BACKOFF: Final = 0.02
 """The pause as a share of the time since a poll last found such an event. It reaches 50 ms after 2.5 seconds."""
 _UNCONFIRMED_MAX: Final = 4
@@ -123,7 +125,8 @@ class EventSignal:
     def poll_seconds(self, longest: float) -> float:
         """Return the pause before a worker's next poll. It is short while only the polls find the events."""
         seconds = (time.monotonic() - self._found_at) * _BACKOFF
-        return min(max(seconds, _POLL_SECONDS_MIN), longest)
+        shortest = _POLL_SECONDS_MIN if self._store.is_remote else _LOCAL_POLL_SECONDS_MIN
+        return min(max(seconds, shortest), longest)
 
     def _give(self, position: int) -> None:
         if receiver := self.receiver:

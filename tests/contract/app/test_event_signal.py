@@ -40,6 +40,11 @@ class Sold:
             raise ValueError("unreadable")
 
 
+@dataclass
+class Viewed:
+    """An event without a reaction."""
+
+
 class Timeline:
     """The clock and the waits of a worker's dispatcher and of its one read model."""
 
@@ -106,12 +111,14 @@ class Shop:
         self.mailed: list[int] = []
         self._database = database
         self._stack = stack
-        self.app = stack.enter_context(contextlib.closing(App(path, events=Sold)))
+        self.app = stack.enter_context(contextlib.closing(App(path, events=Sold | Viewed)))
         self.app.reaction(Sold, name="mail")(lambda event: self.mailed.append(event.data.number))
         self.j = self.app.journal
 
     def start(self, handlers: list[str] | None = None, **options: Any) -> ReadModel:
-        def sales(db: sqlite3.Connection, event: Committed[Sold]) -> None:
+        def sales(db: sqlite3.Connection, event: Committed[Sold | Viewed]) -> None:
+            if isinstance(event.data, Viewed):
+                return
             if event.data.number in self.failing:
                 raise ValueError("not now")
             db.execute("INSERT INTO sales VALUES (?)", [event.data.number])
@@ -214,7 +221,7 @@ def test_polls_are_frequent_only_for_a_while_after_an_unannounced_event(shop: Sh
     shop.announce(shop.sell(1))
     assert polls_in_half_a_second() <= 10
     shop.sell(2)
-    assert 40 <= polls_in_half_a_second() <= 50
+    assert 70 <= polls_in_half_a_second() <= 100
     shop.advance(2.5)
     assert polls_in_half_a_second() <= 10
 
@@ -228,6 +235,18 @@ def test_notice_that_arrives_after_the_poll_ends_the_frequent_polls(shop: Shop) 
     shop.advance(0.5)
     assert shop.counts["polls"] <= 11
     assert shop.counts["transactions"] == 0
+
+
+def test_many_events_without_a_reaction_cause_few_rounds_and_delay_a_job_by_one_poll(shop: Shop) -> None:
+    shop.start()
+    for number in range(10):
+        shop.j.append_all("window", [(f"{number}-{each}", Viewed()) for each in range(10)])
+        shop.advance(0.004)
+    assert shop.counts["relays"] == 1
+
+    shop.j.append("till", Sold(1), op_id="1")
+    shop.advance(POLL_SECONDS)
+    wait_until(lambda: shop.mailed == [1])
 
 
 def test_flood_of_false_notices_causes_few_reads_and_hides_no_event(shop: Shop) -> None:
