@@ -79,6 +79,7 @@ ASYNC_DIFFERS_ON_POSTGRES = (
     "effects/test_ownership.py",
     "log/test_follow.py",
     "log/test_read.py",
+    "log/test_tags.py",
     "log/test_wait.py",
     "test_concurrency.py",
     "test_open.py",

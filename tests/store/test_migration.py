@@ -53,6 +53,19 @@ def test_migration_neither_reads_nor_rewrites_the_log(old: str, old_version: Oth
 
 @pytest.mark.slow
 @pytest.mark.needs("git history")
+def test_tag_finds_the_events_of_the_old_version(old: str) -> None:
+    by_item = journal.Tag("item", str, lambda item: item)
+    migrate(old)
+
+    with journal.open(old, events=str, tags=[by_item]) as j:
+        j.append("orders", "book", op_id="2")
+
+        assert [event.op_id for event in j.read(by_item("book"))] == ["1", "2"]
+        assert list(j.verify(deep=True)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git history")
 @pytest.mark.parametrize("found", [3, 6])
 def test_older_format_is_refused_unchanged(old: str, found: int) -> None:
     if not is_postgres_url(old):

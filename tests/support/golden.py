@@ -7,8 +7,11 @@ import tempfile
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
+
 import journal
 from journal._format.records import FORMAT_VERSION, OwnerRow
+from journal._format.tables import TAGS
 from journal._storage.lmdb import owners
 from journal._store import IDENTITIES, STEPS
 from journal.admin import Admin
@@ -125,6 +128,23 @@ def publication_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 
 
+class Registered(msgspec.Struct, tag=True):
+    name: str
+
+
+def tag_rows(directory: Path) -> dict[str, str]:
+    """Build a tag in a new journal, add an event, and reset its stream. Return the table of tags and the log."""
+    by_name = journal.Tag("username", Registered, lambda event: event.name)
+    with patch("os.urandom", lambda size: bytes(range(size))):
+        j = journal.open(directory, events=Registered, tags=[by_name], clock=lambda: START, logger=RecordingLogger())
+    with j:
+        j.append("users", Registered("ann"), op_id="1")
+        list(j.read(by_name("ann")))
+        j.append("users", Registered("bob"), op_id="2")
+        j.reset("users")
+    return {key: value for key, value in hex_rows(directory).items() if key >= TAGS.hex()}
+
+
 def _open_fixed(app: journal.App) -> None:
     """Open an app so that its records are the same in every run."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
@@ -161,5 +181,7 @@ if __name__ == "__main__":
         (DATA / "retention-rows.json").write_text(json.dumps(retention_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "publication-rows.json").write_text(json.dumps(publication_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "tag-rows.json").write_text(json.dumps(tag_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "gap-rows.json").write_text(json.dumps(gap_rows(Path(name)), indent=1) + "\n")

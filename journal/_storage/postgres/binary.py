@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Collection, Iterable
+from functools import lru_cache
 from itertools import repeat
 from typing import Final
 
@@ -36,6 +37,8 @@ _pack_bigint_element: Final = struct.Struct(">iq").pack
 _pack_array_header: Final = struct.Struct(">5i").pack
 _pack_array_field_header: Final = struct.Struct(">7i").pack
 _ARRAY_HEADER_BYTES: Final = 20
+_CACHED_INTEGERS_MAX: Final = 8
+"""A small commit sends five such arrays. They only number its parts, so most commits repeat them."""
 _encode_json: Final = msgspec.json.Encoder().encode
 
 NULL: Final = _pack_field_header(_OWN_TYPE, -1)
@@ -88,6 +91,15 @@ def composite(value: bytes) -> bytes:
 
 def integers(values: Collection[int]) -> bytes:
     """Return an `integer[]` field."""
+    return _cached_integers(*values) if len(values) <= _CACHED_INTEGERS_MAX else _integers(values)
+
+
+@lru_cache(maxsize=256)
+def _cached_integers(*values: int) -> bytes:
+    return _integers(values)
+
+
+def _integers(values: Collection[int]) -> bytes:
     count = len(values)
     numbers = [4] * (2 * count)  # Each element is preceded by its length.
     numbers[1::2] = values

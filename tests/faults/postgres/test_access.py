@@ -5,6 +5,7 @@ import itertools
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,11 @@ from tests.support.outbox import call_function
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
+
+
+@dataclass
+class Registered:
+    name: str
 
 
 def test_16_simultaneous_first_opens_share_one_journal(postgres_url: str) -> None:
@@ -67,6 +73,25 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
     assert run("store", "move", owner, tmp_path / "new").exit_code == 0
     with journal.open(tmp_path / "new") as j:
         assert [each.action for each in Admin(j).status().cursors[0].actions] == ["move"]
+
+
+def test_writer_builds_a_tag_that_a_reader_can_use(new_cluster: Any) -> None:
+    url = new_cluster().url
+    by_name = journal.Tag("username", Registered, lambda event: event.name)
+    options: dict[str, Any] = {"events": Registered, "tags": [by_name]}
+    with journal.open(url, events=Registered) as j:
+        j.append("users", Registered("ann"), op_id="old")
+    for role in ("writer", "reader"):
+        sql(url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'; CALL grant_access('{role}', '{role}')")
+
+    with (
+        journal.open(url.replace("postgres@", "writer:secret@"), **options) as writer,
+        journal.open(url.replace("postgres@", "reader:secret@"), readonly=True, **options) as reader,
+    ):
+        assert [event.op_id for event in reader.read(by_name("ann"))] == ["old"]
+        assert [event.op_id for event in writer.read(by_name("ann"))] == ["old"]
+        writer.append("users", Registered("ann"), op_id="new")
+        assert [event.op_id for event in reader.read(by_name("ann"))] == ["old", "new"]
 
 
 def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:

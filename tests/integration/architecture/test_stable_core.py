@@ -82,7 +82,7 @@ def test_readme_and_ticket_service_use_only_the_stable_core() -> None:
     used = {name for source in sources for name in names_used_by(source)}
     named = re.findall(r"`([\w.]+)`", section("guarantees.md", "The stable core"))
     stable = {part for name in [*named, *PINNED] for part in name.split(".")}
-    stable.update(journal.Committed.__struct_fields__, inspect.signature(journal.Reducer).parameters)
+    stable.update(journal.Committed.__struct_fields__, journal.Reducer.__struct_fields__, journal.Tag.__struct_fields__)
 
     assert {"Intent", "wait_async"} <= used
     assert used - stable == set()

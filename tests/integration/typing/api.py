@@ -192,6 +192,28 @@ async def infer_events(j: Journal, a: AsyncJournal) -> None:
     _ = next(j.read(types=Receipt)).data.numbers  # type: ignore[attr-defined]  # misspelled field
 
 
+by_number = journal.Tag("number", Receipt, lambda event: event.number)
+
+
+async def infer_tagged_events(j: Journal, a: AsyncJournal, tx: journal.Transaction, plain: journal.Tag) -> None:
+    either = journal.Tag("kind", Receipt | Voided, lambda event: type(event).__name__)
+    journal.Tag("number", Receipt, lambda event: event.numbers)  # type: ignore[attr-defined]  # misspelled field
+    assert_type(journal.Tag("kind", (Receipt, Voided), lambda event: event.number), journal.Tag[Any])
+    journal.open("tills.journal", tags=[by_number, either, plain])
+    App("tills.journal", tags=[by_number, either])
+
+    assert_type(next(j.read(by_number("7"))).data, Receipt)
+    assert_type(next(j.read(either("7"), limit=1, backwards=True)).data, Receipt | Voided)
+    assert_type(next(j.read(either("7"), types=Voided)).data, Voided)
+    assert_type((await anext(a.read(either("7")))).data, Receipt | Voided)
+    assert_type(tx.read(by_number("7"))[0].data, Receipt)
+    assert_type(tx.read(either("7"))[0].data, Receipt | Voided)
+    assert_type(tx.read(plain("7"))[0].data, Any)
+    by_number(7)  # type: ignore[arg-type]  # not a str or a UUID
+    tx.read("till:7")  # type: ignore[arg-type]  # a stream
+    j.append(by_number("7"), Receipt("7"), op_id="7")  # type: ignore[arg-type]  # not a stream
+
+
 def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
     @app.reaction(Receipt, ordered_by=lambda event: event.data.number)
     def mail(event: journal.Committed[Receipt]) -> str:

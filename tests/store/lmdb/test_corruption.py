@@ -9,6 +9,7 @@ import pytest
 
 import journal
 from journal._codec.keys import encode_key
+from journal._format.tables import TAG_RESETS
 from journal._storage.lmdb import (
     environment,
     pages,
@@ -150,6 +151,7 @@ def test_corrupt_stream_index_never_skips_operations(golden: Path, open_store: O
 @pytest.mark.parametrize("fault", ["missing", "wrong position", "checksum"])
 def test_bad_index_row_is_found_and_rebuilt(golden: Path, open_store: OpenStore, fault: str) -> None:
     original = read_rows(golden)
+    del original[TAG_RESETS]  # `reindex` drops the table of tags.
     for key in index_rows(golden):
         value = {"missing": None, "wrong position": with_checksum(key, pack_u64(7)), "checksum": b"garbage"}[fault]
         write_rows(golden, {key: value})

@@ -30,6 +30,7 @@ from tests.support.golden import (
     publication_rows,
     replica_rows,
     retention_rows,
+    tag_rows,
 )
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, read_rows, write_rows
@@ -109,6 +110,10 @@ def test_retention_leaves_the_golden_rows(path: Path) -> None:
 
 def test_publish_writes_the_golden_rows(path: Path) -> None:
     assert publication_rows(path) == json.loads((DATA / "publication-rows.json").read_text())
+
+
+def test_tag_writes_the_golden_rows(path: Path) -> None:
+    assert tag_rows(path) == json.loads((DATA / "tag-rows.json").read_text())
 
 
 def test_restore_writes_the_golden_rows(tmp_path: Path) -> None:

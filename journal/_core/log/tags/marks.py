@@ -1,0 +1,99 @@
+"""The rows that record which tags are complete, and the decisions that change them. No function of a tag runs here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from journal._core.log.tag_declarations import DeclaredTag, RequiredTag, RequiredTags
+from journal._format.records import TagsRecord
+from journal._format.tables import TAG_COMPLETE
+from journal._store import Reader, Row, Write, decode_row, encode
+
+
+class Mark(msgspec.Struct, frozen=True, array_like=True):
+    """Which events have their rows for one declaration of a tag.
+
+    Attributes:
+        through: All events through this position have them.
+        since: All events after this position have them, because the tag has been in `TAG_COMPLETE` since then. It is
+            `None` if the tag is not there. In a stored row, 0 stands for the position of that row.
+    """
+
+    through: int = 0
+    since: int | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every event has its rows."""
+        return self.since is not None and self.through >= self.since
+
+
+def mark_of(row: Row | None) -> Mark:
+    """Return the mark in a row. A tag without one is new."""
+    if row is None:
+        return Mark()
+    mark = decode_row(row, Mark)
+    return Mark(mark.through, row.position) if mark.since == 0 else mark
+
+
+def read_mark(reader: Reader, declared: DeclaredTag) -> Mark:
+    """Read the mark of a tag."""
+    return mark_of(reader.get([declared.mark_key])[0])
+
+
+def required_of(row: Row | None) -> RequiredTags:
+    """Return the tags in the row `TAG_COMPLETE`."""
+    return {} if row is None else decode_row(row, RequiredTags)
+
+
+def require(declared: DeclaredTag, at: int, reader: Reader, _: object) -> Write:
+    """Return the write after which every writer adds the rows of a tag, or marks it as behind."""
+    mark_row, required_row = reader.get([declared.mark_key, TAG_COMPLETE])
+    mark = mark_of(mark_row)
+    if mark.since is not None:  # Another build has started.
+        return Write()
+    required = required_of(required_row)
+    required[declared.mark_key] = RequiredTag(declared.tag.name, declared.stored_names)
+    rows = [(declared.mark_key, encode(Mark(mark.through, since=0))), (TAG_COMPLETE, encode(required))]
+    return Write(records=[TagsRecord((declared.tag.name,), at, "building")], rows=rows)
+
+
+class Backfill(msgspec.Struct, frozen=True):
+    """The keys of a tag's rows for the events in a range of positions, and `Store.restored_at` before those were read."""
+
+    after: int
+    through: int
+    row_keys: list[bytes]
+    restored_at: int
+
+
+def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader, _: object) -> Write:
+    """Return the write that adds some missing rows of a tag, and advances its mark."""
+    mark = read_mark(reader, declared)
+    if (
+        not backfill.after <= mark.through < backfill.through
+    ):  # Another build was faster, or `reindex` dropped the rows.
+        return Write()
+    mark = Mark(backfill.through, mark.since)
+    rows = [(key, b"") for key in backfill.row_keys]
+    rows.append((declared.mark_key, encode(mark)))
+    record = TagsRecord((declared.tag.name,), at, "complete" if mark.is_complete else "building")
+    return Write(records=[record], rows=rows, restored_at=backfill.restored_at)
+
+
+def mark_behind(find_lacking: Callable[[RequiredTags], list[bytes]], at: int, reader: Reader, _: object) -> Write:
+    """Return the write that marks the tags which a writer lacks as behind. Its answer has the remaining required tags."""
+    required = required_of(reader.get([TAG_COMPLETE])[0])
+    lacking = find_lacking(required)
+    if not lacking:  # Another writer has marked them.
+        return Write()
+    head = reader.head()
+    rows = []
+    for key, mark in zip(lacking, map(mark_of, reader.get(lacking)), strict=True):
+        through = max(mark.through, head) if mark.is_complete else mark.through
+        rows.append((key, encode(Mark(through))))
+    names = {required.pop(key).name for key in lacking}
+    rows.append((TAG_COMPLETE, encode(required)))
+    return Write(records=[TagsRecord(tuple(sorted(names)), at, "behind")], rows=rows, answer=required)
