@@ -84,8 +84,9 @@ def check(
 
     No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, if the
     journal has a handler that the code lacks, if a changed type would be misread, if an event would be unreadable or
-    change its meaning, if a snapshot differs from a replay, if a compacted stream cannot be loaded, or if a read model
-    has a problem such as a missing column. A note about an added field does not fail the check.
+    change its meaning, if a tag lacks an event or cannot be built, if a snapshot differs from a replay, if a compacted
+    stream cannot be loaded, or if a read model has a problem such as a missing column. A note about an added field does
+    not fail the check.
 
     The command opens the location given to `App(...)`. A relative path depends on the current directory, so use an
     absolute one.

@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 import lmdb
@@ -316,6 +317,11 @@ def open_with_reducer(path: Path) -> journal.Journal:
     return journal.open(path, state=journal.Reducer(lambda: 0, lambda state, _: state + 1, int))
 
 
+@dataclass
+class Booked:
+    seat: str
+
+
 def save_cursor(path: Path) -> None:
     with journal.open(path) as j:
         j.save_cursor("the reader's", 0)
@@ -331,7 +337,11 @@ def append_with_reducer(path: Path) -> None:
         j.append("orders", 3, op_id="order-3")
 
 
-@pytest.mark.parametrize("prepare", [save_cursor, leave_unfinished_effect, append_with_reducer])
+def open_with_tag(path: Path) -> None:
+    journal.open(path, events=Booked, tags=[journal.Tag("Ann's seat", Booked, lambda event: event.seat)]).close()
+
+
+@pytest.mark.parametrize("prepare", [save_cursor, leave_unfinished_effect, append_with_reducer, open_with_tag])
 def test_rejected_compaction_suggests_a_working_option(path: Path, prepare: Callable[[Path], None]) -> None:
     prepare(path)
     command = ["store", "compact", path, "orders", "--through", 2]

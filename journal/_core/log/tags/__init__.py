@@ -18,6 +18,8 @@ Consider a tag that is declared after some of its events were stored:
    range is fixed, so the build ends however busy the writers are. The tag's function runs outside of the commits.
 5. `reading` finds the events through their rows. If the tag has fallen behind, it repeats from step 2.
 
+`needs` tells `compact` which streams the tags need, and `checking` compares the rows with the events.
+
 A guard compares positions, so each write of a mark has a `TagsRecord`. Commands must not guard `TAG_COMPLETE`, because
 their guard would replace that of their own append.
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import msgspec
+from msgspec.structs import replace
 
 from journal._core.log.tag_declarations import DeclaredTag, RequiredTag, RequiredTags
 from journal._format.records import TagsRecord
@@ -19,15 +20,21 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
         through: All events through this position have them.
         since: All events after this position have them, because the tag has been in `TAG_COMPLETE` since then. It is
             `None` if the tag is not there. In a stored row, 0 stands for the position of that row.
+        left_out: The `past_compacted` of the builds that have met compacted events, which therefore have no rows.
     """
 
     through: int = 0
     since: int | None = None
+    left_out: tuple[str, ...] = ()
 
     @property
     def is_complete(self) -> bool:
         """Whether every event has its rows."""
         return self.since is not None and self.through >= self.since
+
+    def covers(self, position: int) -> bool:
+        """Return whether the event at a position has its rows."""
+        return position <= self.through or (self.since is not None and position > self.since)
 
 
 def mark_of(row: Row | None) -> Mark:
@@ -35,7 +42,7 @@ def mark_of(row: Row | None) -> Mark:
     if row is None:
         return Mark()
     mark = decode_row(row, Mark)
-    return Mark(mark.through, row.position) if mark.since == 0 else mark
+    return replace(mark, since=row.position) if mark.since == 0 else mark
 
 
 def read_mark(reader: Reader, declared: DeclaredTag) -> Mark:
@@ -56,7 +63,7 @@ def require(declared: DeclaredTag, at: int, reader: Reader, _: object) -> Write:
         return Write()
     required = required_of(required_row)
     required[declared.mark_key] = RequiredTag(declared.tag.name, declared.stored_names)
-    rows = [(declared.mark_key, encode(Mark(mark.through, since=0))), (TAG_COMPLETE, encode(required))]
+    rows = [(declared.mark_key, encode(replace(mark, since=0))), (TAG_COMPLETE, encode(required))]
     return Write(records=[TagsRecord((declared.tag.name,), at, "building")], rows=rows)
 
 
@@ -67,6 +74,7 @@ class Backfill(msgspec.Struct, frozen=True):
     through: int
     row_keys: list[bytes]
     restored_at: int
+    left_out: tuple[str, ...]
 
 
 def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader, _: object) -> Write:
@@ -76,7 +84,8 @@ def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader,
         not backfill.after <= mark.through < backfill.through
     ):  # Another build was faster, or `reindex` dropped the rows.
         return Write()
-    mark = Mark(backfill.through, mark.since)
+    left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))
+    mark = Mark(backfill.through, mark.since, left_out)
     rows = [(key, b"") for key in backfill.row_keys]
     rows.append((declared.mark_key, encode(mark)))
     record = TagsRecord((declared.tag.name,), at, "complete" if mark.is_complete else "building")
@@ -93,7 +102,7 @@ def mark_behind(find_lacking: Callable[[RequiredTags], list[bytes]], at: int, re
     rows = []
     for key, mark in zip(lacking, map(mark_of, reader.get(lacking)), strict=True):
         through = max(mark.through, head) if mark.is_complete else mark.through
-        rows.append((key, encode(Mark(through))))
+        rows.append((key, encode(replace(mark, through=through, since=None))))
     names = {required.pop(key).name for key in lacking}
     rows.append((TAG_COMPLETE, encode(required)))
     return Write(records=[TagsRecord(tuple(sorted(names)), at, "behind")], rows=rows, answer=required)
