@@ -13,6 +13,7 @@ import journal.contrib.prometheus
 import journal.contrib.pydantic_ai
 import journal.contrib.smtp
 import journal.contrib.sql
+import journal.contrib.vault
 import journal.testing
 import journal.ui
 import recovery
@@ -75,6 +76,7 @@ MODULES = (
     journal.contrib.http,
     journal.contrib.smtp,
     journal.contrib.sql,
+    journal.contrib.vault,
     journal.contrib.langgraph,
     journal.contrib.pydantic_ai,
     journal.ui,
