@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Journal, Tag
-from journal._format.tables import tag_value_key
+from journal._format.tables import DATA_TABLES, TAG_COMPLETE, TAG_MARKS, TAG_NEEDS, tag_value_key
 from journal._storage.lmdb.format import with_checksum
 from journal._store import pack_u64
 from journal.errors import CorruptRecordError
@@ -149,14 +149,18 @@ def test_corrupt_row_is_reported_and_never_reads_as_no_event(tmp_path: Path) -> 
                     list(j.read(by_name("ann"), backwards=backwards))
 
 
-@pytest.mark.parametrize("key", [ANN + b"short", ANN + pack_u64(0), ANN + pack_u64(2), ANN[:-1]], ids=bytes.hex)
+@pytest.mark.parametrize(
+    "key",
+    [ANN + b"short", ANN + pack_u64(0), ANN + pack_u64(2), ANN[:-1], TAG_COMPLETE, TAG_MARKS + b"x", TAG_NEEDS + b"x"],
+    ids=bytes.hex,
+)
 def test_verify_reports_a_row_that_no_version_writes(tmp_path: Path, key: bytes) -> None:
     with open_tagged(tmp_path) as j:
         fill(j)
 
     write_rows(tmp_path, {key: with_checksum(key, pack_u64(1))})
 
-    assert [finding.table for finding in journal.verify(tmp_path)] == ["tags"]
+    assert [finding.table for finding in journal.verify(tmp_path)] == [DATA_TABLES[key[:1]]]
 
 
 def test_logs_cover_the_changes_of_tags(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal._format.records import FORMAT_VERSION, OwnerRow
-from journal._format.tables import TAGS
+from journal._format.tables import TAG_NEEDS, TAGS
 from journal._storage.lmdb import owners
 from journal._store import IDENTITIES, STEPS
 from journal.admin import Admin
@@ -133,7 +133,7 @@ class Registered(msgspec.Struct, tag=True):
 
 
 def tag_rows(directory: Path) -> dict[str, str]:
-    """Build a tag in a new journal, add an event, and reset its stream. Return the table of tags and the log."""
+    """Build a tag in a new journal, add an event, and reset its stream. Return the rows of tags and the log."""
     by_name = journal.Tag("username", Registered, lambda event: event.name)
     with patch("os.urandom", lambda size: bytes(range(size))):
         j = journal.open(directory, events=Registered, tags=[by_name], clock=lambda: START, logger=RecordingLogger())
@@ -142,7 +142,8 @@ def tag_rows(directory: Path) -> dict[str, str]:
         list(j.read(by_name("ann")))
         j.append("users", Registered("bob"), op_id="2")
         j.reset("users")
-    return {key: value for key, value in hex_rows(directory).items() if key >= TAGS.hex()}
+    rows = hex_rows(directory)
+    return {key: value for key, value in rows.items() if key >= TAGS.hex() or key.startswith(TAG_NEEDS.hex())}
 
 
 def _open_fixed(app: journal.App) -> None:

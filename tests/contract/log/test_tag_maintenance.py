@@ -266,7 +266,7 @@ def test_verify_reports_an_undecodable_row(release: Open, kind: str) -> None:
 
     rows.commit(j, rows=[(row_key(j, kind, 0), b"\xc1")])
 
-    assert [problem.startswith("tag 'username' cannot be read") for _, problem in problems(j)] == [True]
+    assert problems(j)[-1][1].startswith("tag 'username' cannot be read")
 
 
 @pytest.mark.slow

@@ -7,45 +7,21 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from journal._core.log.tag_declarations import DeclaredTag, RequiredTag, RequiredTags
-from journal._format.records import TagsRecord
+from journal._core.log.tag_declarations import DeclaredTag
+from journal._format.records import RequiredTag, RequiredTags, TagMarkRow, TagsRecord
 from journal._format.tables import TAG_COMPLETE
 from journal._store import Reader, Row, Write, decode_row, encode
 
 
-class Mark(msgspec.Struct, frozen=True, array_like=True):
-    """Which events have their rows for one declaration of a tag.
-
-    Attributes:
-        through: All events through this position have them.
-        since: All events after this position have them, because the tag has been in `TAG_COMPLETE` since then. It is
-            `None` if the tag is not there. In a stored row, 0 stands for the position of that row.
-        left_out: The `past_compacted` of the builds that have met compacted events, which therefore have no rows.
-    """
-
-    through: int = 0
-    since: int | None = None
-    left_out: tuple[str, ...] = ()
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether every event has its rows."""
-        return self.since is not None and self.through >= self.since
-
-    def covers(self, position: int) -> bool:
-        """Return whether the event at a position has its rows."""
-        return position <= self.through or (self.since is not None and position > self.since)
-
-
-def mark_of(row: Row | None) -> Mark:
+def mark_of(row: Row | None) -> TagMarkRow:
     """Return the mark in a row. A tag without one is new."""
     if row is None:
-        return Mark()
-    mark = decode_row(row, Mark)
+        return TagMarkRow()
+    mark = decode_row(row, TagMarkRow)
     return replace(mark, since=row.position) if mark.since == 0 else mark
 
 
-def read_mark(reader: Reader, declared: DeclaredTag) -> Mark:
+def read_mark(reader: Reader, declared: DeclaredTag) -> TagMarkRow:
     """Read the mark of a tag."""
     return mark_of(reader.get([declared.mark_key])[0])
 
@@ -85,7 +61,7 @@ def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader,
     ):  # Another build was faster, or `reindex` dropped the rows.
         return Write()
     left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))
-    mark = Mark(backfill.through, mark.since, left_out)
+    mark = TagMarkRow(backfill.through, mark.since, left_out)
     rows = [(key, b"") for key in backfill.row_keys]
     rows.append((declared.mark_key, encode(mark)))
     record = TagsRecord((declared.tag.name,), at, "complete" if mark.is_complete else "building")
