@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import App, Journal, Reducer, Refused, SequenceConflictError, Tag, Transaction
-from journal._core.log.tags import building, reading
+from journal._core.log.tags import building, marks, reading
 from journal.errors import InvalidCursorError, InvalidOperationError
 from tests.support.postgres import connect, sql
 from tests.support.races import Races
@@ -331,6 +331,17 @@ class TestBuilds:
         assert seen[5:] == [3, 4, 5, 6, 7]
         assert [positions(j, str(number), tag) for number in range(8)] == [[position] for position in stored]
 
+    @pytest.mark.lmdb
+    def test_reindex_during_a_build_hides_no_event(self, open_posts: Open, races: Races) -> None:
+        def reindex_at_second_page() -> None:
+            races.after(building, "_next_backfill", j.reindex)
+
+        with contextlib.closing(open_posts(tags=[])) as j:
+            stored = [post(j, "a") for _ in range(5)]
+        j = open_posts()
+        races.after(marks, "add_rows", reindex_at_second_page)
+        assert positions(j, "a") == stored
+
     def test_build_ends_and_blocks_no_writer_while_events_arrive_faster(self, open_posts: Open, path: Any) -> None:
         with contextlib.closing(open_posts(tags=[])) as j:
             stored = [post(j, "a") for _ in range(4)]
@@ -439,6 +450,12 @@ class TestCommands:
         assert "'a'" not in f"{raised.value} {raised.value!r}"
 
 
+def lose_all_commits(url: str) -> None:
+    """Empty a journal, as a failover to a standby that is far behind would."""
+    schema = url.rpartition("schema=")[2]
+    sql(url, f"DELETE FROM {schema}.log; DELETE FROM {schema}.map WHERE position > 0")
+
+
 @pytest.mark.postgres
 @pytest.mark.slow
 class TestOtherHandles:
@@ -476,13 +493,26 @@ class TestOtherHandles:
         self, open_other: Open, postgres_url: str
     ) -> None:
         writer = open_other(tags=[constant], failover="lossless")
-        schema = postgres_url.rpartition("schema=")[2]
         positions(writer, "", constant)
         post(writer, "lost")
-        sql(postgres_url, f"DELETE FROM {schema}.log; DELETE FROM {schema}.map WHERE position > 0")
+        lose_all_commits(postgres_url)
 
         # Another tag now becomes complete at the same positions.
         j = open_other(tags=[by_topic], failover="lossless")
         assert positions(j, "a") == []
         position = post(writer, "a")
         assert positions(j, "a") == [position]
+
+    def test_build_discards_the_rows_of_events_that_were_lost(
+        self, open_other: Open, postgres_url: str, races: Races
+    ) -> None:
+        def replace_events() -> None:
+            lose_all_commits(postgres_url)
+            other = open_other(failover="lossless")
+            stored.extend(post(other, "a") for _ in range(3))
+
+        stored: list[int] = []
+        j = open_other(tags=[by_topic], failover="lossless")
+        post(j, "lost")
+        races.after(building, "_next_backfill", replace_events)
+        assert positions(j, "a") == stored
