@@ -333,13 +333,11 @@ class TestBuilds:
 
     @pytest.mark.lmdb
     def test_reindex_during_a_build_hides_no_event(self, open_posts: Open, races: Races) -> None:
-        def reindex_at_second_page() -> None:
-            races.after(building, "_next_backfill", j.reindex)
-
         with contextlib.closing(open_posts(tags=[])) as j:
             stored = [post(j, "a") for _ in range(5)]
         j = open_posts()
-        races.after(marks, "add_rows", reindex_at_second_page)
+        # The rows of the first page are dropped while the second page is being read.
+        races.after(marks, "add_rows", lambda: races.after(building, "_next_backfill", j.reindex))
         assert positions(j, "a") == stored
 
     def test_build_ends_and_blocks_no_writer_while_events_arrive_faster(self, open_posts: Open, path: Any) -> None:
