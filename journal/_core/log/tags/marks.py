@@ -56,9 +56,8 @@ class Backfill(msgspec.Struct, frozen=True):
 def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader, _: object) -> Write:
     """Return the write that adds some missing rows of a tag, and advances its mark."""
     mark = read_mark(reader, declared)
-    if (
-        not backfill.after <= mark.through < backfill.through
-    ):  # Another build was faster, or `reindex` dropped the rows.
+    continues_mark = backfill.after <= mark.through < backfill.through
+    if not continues_mark:  # Another build was faster, or `reindex` dropped the rows.
         return Write()
     left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))
     mark = TagMarkRow(backfill.through, mark.since, left_out)
