@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+import journal
 from journal import App, Committed, Refused, Tag, Transaction
 from journal._core.log.tags import building
 from journal.errors import InvalidOperationError, JournalBusyError
@@ -161,6 +162,20 @@ def test_check_replays_a_read_of_a_tag_without_building_it(site: Site) -> None:
 
     assert list(app.check()) == []
     assert (site.done, app.journal.head()) == (["earlier"], head)
+
+
+def test_check_builds_a_tag_for_a_command_on_another_journal(site: Site) -> None:
+    with journal.open(":memory:", events=Registered, tags=[by_name], wait_timeout=1) as other:
+        app = deploy(site)
+
+        @app.handler
+        def sign_up(name: str) -> None:
+            site.done.append(other.execute(register, "user", name, key=name)[0].stream)
+
+        sign_up.submit("ann", id="a")
+
+        assert list(app.check()) == []
+        assert site.done == ["user"]
 
 
 def start_sign_up(site: Site, *, is_async: bool = False) -> Any:
