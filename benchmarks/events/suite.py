@@ -14,7 +14,19 @@ import msgspec
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.events import baseline, commands, decoding, delays, gaps, history, million, sampler, targets, workloads
+from benchmarks.events import (
+    baseline,
+    commands,
+    decoding,
+    delays,
+    gaps,
+    history,
+    million,
+    sampler,
+    tags,
+    targets,
+    workloads,
+)
 from benchmarks.events.stores import Store
 from benchmarks.events.systems import open_store
 from benchmarks.events.workloads import SMALL_EVENTS, Round, check
@@ -103,6 +115,8 @@ class Comparison:
         if "million" in self.options.only and self.options.selects("million"):
             self._progress("Million")
             million.print_table(self.options, self._new_location)
+        if ("tags" in self.options.only or self.options.quick) and self.options.selects("tags"):
+            self._tags()
 
     def _rates(self, kind: str, samples: Sequence[Any]) -> None:
         rows = []
@@ -231,6 +245,12 @@ class Comparison:
             ["Request", "`load`, `find`, `append`", "`execute`", *measure.RATIO_COLUMNS],
             [["Check a balance and store an event", *measure.growth(times["loop"], times["execute"], 1.4)]],
         )
+
+    def _tags(self) -> None:
+        self._progress("Tags")
+        peer_url = self.url if targets.DEFAULT in self.systems else ""
+        tags.print_reads(self.options, self._new_location, peer_url=peer_url)
+        tags.print_appends(self.options, self._new_location)
 
     def _open(self) -> None:
         rows = []
