@@ -6,6 +6,7 @@ from unittest import mock
 from journal import App, Found, NotPerformed
 from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
+from journal._core.log.tags.reading import TagSelection
 from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
 
 
@@ -38,6 +39,7 @@ BUGS: Final = {
     "order is ignored": Bug(App, "handler", _without_order, "overtook"),
     "limit has no bound": JOB_BUGS["limit has no bound"]._replace(violation="exceeded"),
     "command loads the initial state": SERVICE_BUGS["command loads the initial state"]._replace(violation="old state"),
+    "tag finds no event": Bug(TagSelection, "matches", lambda *_: False, "redeemed more than once"),
     "refusal is not recorded": SERVICE_BUGS["refusal is not recorded"],
     "relay copies an event twice": SERVICE_BUGS["relay copies an event twice"]._replace(violation="was duplicated"),
     "checkpoint lags behind its page": SERVICE_BUGS["checkpoint lags behind its page"]._replace(violation="read model"),

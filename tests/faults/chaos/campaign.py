@@ -19,6 +19,7 @@ import msgspec
 from tests.faults.chaos.archive import Archive
 from tests.faults.chaos.checks import Checks
 from tests.faults.chaos.client import Client
+from tests.faults.chaos.coupons import Redeemed
 from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
@@ -70,7 +71,7 @@ class Campaign:
                 self._server.start()
             site = Site(str(directory / "journal"), self._provider.port, directory)
             own_site = site._replace(location=self._server.connect()[1]) if self._server else site
-            self.client = Client(own_site, self._provider, self.faults, self._new_rng(), load)
+            self.client = Client(processes, own_site, self._provider, self.faults, self._new_rng(), load)
             stack.callback(self.client.app.close)
             self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
             self._archive = Archive(self.client.app.journal, directory / "records.jsonl")
@@ -221,7 +222,7 @@ class Campaign:
                 found.append(f"{info.id} needed an operator without cause: {info}")
             elif info.status not in ("completed", "failed", "cancelled") and not is_late_tick:
                 found.append(f"{info.id} is still {info.status}: {info}")
-        found += [f"verify found {finding}" for finding in app.journal.verify()]
+        found += [f"verify found {finding}" for finding in app.journal.verify(deep=True)]
         if not self._is_lossy and app.journal.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in read_lines(self._directory / "events.jsonl"):
@@ -235,6 +236,7 @@ class Campaign:
         events = Counter(event["event"] for event in read_lines(self._directory / "events.jsonl"))
         children = sum(key.endswith("/ship") for key in deliveries)
         causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
+        redeemed = self.client.app.journal.read(types=Redeemed)
         lines = {
             "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
             "still stored": sum(1 for _ in self.client.app.jobs()),
@@ -243,6 +245,7 @@ class Campaign:
             "pauses": dict(Counter(pause.kind for pause in self.client.pauses)),
             "sweeps": sum(key.endswith("/end") for key in deliveries),
             "events": sum(1 for _ in self.client.app.journal.read()),
+            "coupons by winner": dict(Counter(event.data.id.rpartition("-")[2] for event in redeemed)),
             "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",

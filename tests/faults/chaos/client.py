@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, Literal, TypeVar
 
+import journal
 from journal import Accepted, NotPerformed
 from journal.admin import Admin
 from journal.errors import (
@@ -23,10 +24,11 @@ from journal.errors import (
     JournalUnavailableError,
 )
 from journal.values import EffectRecord, JobInfo, LogEntry
-from tests.faults.chaos import purchases, service
+from tests.faults.chaos import coupons, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
+from tests.faults.crash.support.processes import Processes
 from tests.support.lines import read_lines
 from tests.support.threads import TIMEOUT_SECONDS
 
@@ -72,6 +74,16 @@ def patiently(call: Callable[[], T]) -> T:
             time.sleep(0.2)
 
 
+def redeem_without_the_tag(site: Site, name: str) -> None:
+    """Append in a process of a release that lacks the tag. The commands that follow must build it again."""
+
+    def redeem() -> None:
+        with journal.open(site.location, events=service.EVENTS, logger=service.FileLogger(site)) as old:
+            coupons.redeem_first(old, name)
+
+    patiently(redeem)
+
+
 class Client:
     """Acts in the thread that calls `run_due`, and holds `lock` meanwhile.
 
@@ -82,7 +94,9 @@ class Client:
         parked_without_cause: Jobs that were parked for a reason that no fault can justify.
     """
 
-    def __init__(self, site: Site, provider: Provider, faults: Faults, rng: random.Random, load: float) -> None:
+    def __init__(
+        self, processes: Processes, site: Site, provider: Provider, faults: Faults, rng: random.Random, load: float
+    ) -> None:
         self.jobs: dict[str, Expectation] = {}
         self.interventions: list[tuple[str, str]] = []
         self.parked_without_cause: dict[str, JobInfo] = {}
@@ -92,6 +106,7 @@ class Client:
         self.lock = threading.Lock()
         self.is_submitting = True
         self._site, self._provider, self._faults, self._rng = site, provider, faults, rng
+        self._processes = processes
         self._service = Service(site)
         self.app = self._service.app
         self._admin = Admin(self.app.journal)
@@ -151,12 +166,23 @@ class Client:
         return None
 
     def _purchases(self) -> None:
-        """Execute commands whose reactions compete for the stock, and then cause a second reaction."""
-        for _ in range(3):
-            name = f"purchase-{next(self._numbers)}"
+        """Execute commands whose reactions compete for coupons and the stock, and then cause a second reaction."""
+        group = f"purchase-{next(self._numbers)}"
+        names = [f"{group}-{number}" for number in range(3)]
+        for name in names:
             for handler, job_id in zip(purchases.REACTIONS, (name, f"{name}.thanks"), strict=True):
                 self.jobs[job_id] = Expectation(handler, job_id, {f"{job_id}/charge": None})
+        self._request(
+            self.jobs[names[0]], partial(self._processes.run, redeem_without_the_tag, self._site, f"{group}-old")
+        )
+        for name in names:
             self._request(self.jobs[name], partial(self._place, name))
+        # Without a delay, the client would always be ahead of the workers.
+        self._agenda.enter(self._rng.uniform(0, 0.1), 0, patiently, (partial(self._redeem, f"{group}-client"),))
+
+    def _redeem(self, name: str) -> None:
+        with contextlib.suppress(coupons.NoCouponLeft):
+            self.app.journal.execute(coupons.redeem, name, key=name)
 
     def _place(self, name: str) -> None:
         self.app.journal.execute(purchases.place, name, key=name)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from journal import Committed, Journal, Transaction
+from tests.faults.chaos import coupons
 from tests.support import stock
 
 ORDERS: Final = "orders"
@@ -54,7 +55,7 @@ def violations(journal: Journal, directory: Path, *, is_final: bool = False) -> 
     with contextlib.closing(connect(directory)) as db:
         applied = stock.applied_positions(db)
     moves = list(journal.read(stock.STOCK))
-    events = [*moves, *journal.read(ORDERS)]
+    events = [*moves, *journal.read(ORDERS), *journal.read(types=coupons.Redeemed)]
     stored = sorted(event.position for event in events)
     if applied != (stored if is_final else stored[: len(applied)]):
         yield f"the read model has the events {applied} instead of {stored}"
@@ -71,3 +72,5 @@ def violations(journal: Journal, directory: Path, *, is_final: bool = False) -> 
         if event.data.before != level:
             yield f"{event.data} was decided on an old state"
         level += event.data.amount
+
+    yield from coupons.violations(journal, is_final=is_final)

@@ -18,7 +18,7 @@ from unittest import mock
 from journal import App, Cancelled, Committed, JobCancelledError, NotPerformed, Retry, RetryAfter, current_attempt
 from journal._runtime.handle import import_postgres
 from journal.values import JobInfo
-from tests.faults.chaos import purchases
+from tests.faults.chaos import coupons, purchases
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.provider import Request, ask
 from tests.faults.crash.support.processes import send_to_parent
@@ -49,6 +49,7 @@ PAUSABLE: Final[tuple[tuple[Literal["handler", "effect"], str], ...]] = (
 PARCELS: Final = 4
 MESSAGES: Final = 3
 INSTALMENTS: Final = 5
+EVENTS: Final = purchases.Placed | purchases.Paid | stock.Moved | coupons.Redeemed
 
 Receipts = dict[str, str]
 """The result of every job: the provider's receipt for each key."""
@@ -119,7 +120,8 @@ class Service:
         self.app = App(
             site.location,
             state=stock.REDUCER,
-            events=purchases.Placed | purchases.Paid | stock.Moved,
+            events=EVENTS,
+            tags=[coupons.BY_CODE],
             grace=GRACE,
             run_timeout=RUN_TIMEOUT,
             retention=RETENTION,
@@ -339,6 +341,8 @@ class Service:
         @self._handler(purchases.Placed)
         def purchase(event: Committed[purchases.Placed]) -> Receipts:
             name = event.data.id
+            with contextlib.suppress(coupons.NoCouponLeft):
+                app.journal.execute(coupons.redeem, name)
             try:
                 app.journal.execute(stock.reserve, name)
             except stock.SoldOut:

@@ -1,7 +1,7 @@
 """Check that a disk image has every acknowledged write, an intent for every request, and no partial transfer or command.
 
-Every image is read. Many hold the same rows, so only each distinct pair of rows and deliveries is also verified and
-recovered twice.
+Every image is read. Many hold the same rows, so only each distinct pair of rows and deliveries is also verified, read
+by tag and recovered twice.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from journal._store import CURSORS
 from tests.faults.powerloss.commands import separated_commands
 from tests.faults.powerloss.expiry import repeated_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
+from tests.faults.powerloss.tags import BY_KIND, hidden_events
 from tests.faults.powerloss.trace import Mark
 from tests.support.lmdb_files import read_rows
 
@@ -169,8 +170,9 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
     shutil.copytree(location, copy)
     providers = Providers(deliveries=deliveries)
     try:
-        with contextlib.closing(journal.open(copy, grace=0)) as j:
+        with contextlib.closing(journal.open(copy, tags=[BY_KIND], grace=0)) as j:
             yield from (f"verify: {finding}" for finding in j.verify())
+            yield from hidden_events(j)
             first, second = (
                 j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="accept") for _ in range(2)
             )

@@ -24,6 +24,7 @@ from tests.faults.powerloss.checker import Checker, Expectations
 from tests.faults.powerloss.commands import KEYS
 from tests.faults.powerloss.explore import JOURNAL
 from tests.faults.powerloss.providers import Providers
+from tests.faults.powerloss.tags import BY_KIND
 from tests.faults.powerloss.trace import MARKS, Mark, mark, read_events, record
 from tests.faults.powerloss.workload import Service
 from tests.support.provider import KINDS
@@ -64,10 +65,11 @@ def serve(directory: Path, emit: Callable[..., None]) -> None:
     providers = Providers(lambda key: emit("called", key))
     for attempt in range(ATTEMPTS_MAX):
         try:
-            with journal.open(directory, grace=0) as j:
+            with journal.open(directory, tags=[BY_KIND], grace=0) as j:
                 emit("opened")
                 service = Service(j, providers, emit, runs_first=False)
                 _attempt(emit, functools.partial(service.append, "first", kind="queryable"))
+                _attempt(emit, service.build_tag)
                 _attempt(emit, functools.partial(service.transfer, "rent"))
                 _attempt(emit, functools.partial(service.pay, KEYS[0]))
                 for kind in KINDS:

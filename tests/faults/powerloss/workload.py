@@ -1,4 +1,4 @@
-"""The traced workload: appends, commands, effects, recovery, compaction, threads, a restart, a vacuum and retention.
+"""The traced workload: appends, commands, effects, recovery, a tag, compaction, threads, restarts, a vacuum, retention.
 
 Usage: `python -m tests.faults.powerloss.workload DIRECTORY SEED [FAULT]`. Each acknowledgement and request is marked in
 the trace. `FAULT` injects a bug that the checker must detect.
@@ -24,6 +24,7 @@ from journal import AlreadyCommitted, Committed, Journal, NotPerformed
 from tests.faults.powerloss.commands import KEYS, pay
 from tests.faults.powerloss.expiry import expire_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
+from tests.faults.powerloss.tags import BY_KIND
 from tests.faults.powerloss.trace import MARKS, mark
 from tests.support.provider import KINDS
 
@@ -86,6 +87,10 @@ class Service:
         self._journal.step("quote", lambda: 1)
         self._emit("stepped", "quote")
 
+    def build_tag(self) -> None:
+        """Read the tag, which first adds its missing rows."""
+        list(self._journal.read(BY_KIND(KINDS[0])))
+
     def recover(self) -> None:
         """Recover and save the cursor."""
         settled = self._journal.recover(self._journal.floor(), intents=self._providers.intents, on_uncertain="accept")
@@ -95,7 +100,7 @@ class Service:
 
 def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs_first: bool) -> None:
     providers = Providers(lambda key: emit("called", key))
-    with journal.open(directory, grace=0) as j:
+    with journal.open(directory, tags=[BY_KIND], grace=0) as j:
         emit("opened")
         service = Service(j, providers, emit, runs_first=runs_first)
         for number in range(ROUND_COUNT):
@@ -104,6 +109,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
                 failures = (None, None, ConnectionError("connection lost after delivery"), NotPerformed("rejected"))
                 service.settle(committed, rng.choice(failures))
         service.recover()
+        service.build_tag()
         for kind in KINDS:
             service.append(f"one {kind}", f"two {kind}", kind=kind)
         service.transfer("alone")
@@ -129,7 +135,9 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         service = Service(j, providers, emit, runs_first=runs_first)
         service.recover()
         j.vacuum()
-        service.append("last", kind="queryable")
+        service.append("last", kind="queryable")  # This handle lacks the tag, so it marks the tag as behind.
+    with journal.open(directory, tags=[BY_KIND], grace=0) as j:
+        Service(j, providers, emit, runs_first=runs_first).build_tag()
     expire_jobs(directory, emit)
 
 

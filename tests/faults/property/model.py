@@ -144,7 +144,7 @@ class Model:
     events: dict[Key, list[Event]] = field(default_factory=dict)
     steps: dict[Key, Any] = field(default_factory=dict)
     other_positions: list[int] = field(default_factory=list)
-    """The positions of steps, commands, compactions and resets."""
+    """The positions of steps, commands, compactions, resets and the records of tags."""
     cursors: dict[str, int] = field(default_factory=dict)
     cursor_streams: dict[str, str | None] = field(default_factory=dict)
     floors: dict[str, int] = field(default_factory=dict)
@@ -283,6 +283,13 @@ class Model:
         if any(self.is_compacted(o) for o in found):
             raise ExpectedError("CompactedCursorError", cursor=after, floor=self.floor(stream), stream=stream)
         return found[:limit]
+
+    def read_tagged(self, key: int) -> list[Operation]:
+        """Return the operations that have a number among their `keys`, except compacted ones."""
+        return [o for o in self.present() if key in o.data["keys"] and not self.is_compacted(o)]
+
+    def add_tag_record(self) -> None:
+        self._add_other_record()
 
     def present(self, stream: str | None = None) -> list[Operation]:
         """Return the operations of the current epochs, including compacted ones."""

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from journal import Accepted, Found, Intent, Journal, NotPerformed, Reducer, Refused, Transaction, Uncertain
+from journal import Accepted, Found, Intent, Journal, NotPerformed, Reducer, Refused, Tag, Transaction, Uncertain
 from tests.faults.crash.support.processes import crash
 from tests.support.stubs import Boom, RecordingLogger
 
@@ -22,6 +22,11 @@ def open_quietly(path: Path, **options: Any) -> Journal:
 def collecting(prefix: str, snapshot_every: int) -> Reducer:
     """Return a reducer whose state is the list of operations, which shows any that is lost, repeated or misplaced."""
     return Reducer(list, lambda state, operation: [*state, operation], list[Any], snapshot_every, prefix=prefix)
+
+
+def key_tag(streams: list[str]) -> Tag[Any]:
+    """Return a tag whose values are an operation's `keys`, and which allows compacting `streams`."""
+    return Tag("key", object, lambda content: list(map(str, content["keys"])), past_compacted=tuple(streams))
 
 
 def report_length(tx: Transaction, source: str, streams: list[str]) -> None:

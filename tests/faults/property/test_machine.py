@@ -37,7 +37,18 @@ from .model import (
     Triple,
     starts_with,
 )
-from .scripts import Plan, collecting, crash_in, intent_of, open_quietly, outcome_of, planned, report_length, scripted
+from .scripts import (
+    Plan,
+    collecting,
+    crash_in,
+    intent_of,
+    key_tag,
+    open_quietly,
+    outcome_of,
+    planned,
+    report_length,
+    scripted,
+)
 
 EXAMPLE_COUNT, STEP_COUNT, STEP_COUNT_MIN = {
     "deep": (1_500, 60, 50_000),
@@ -68,6 +79,7 @@ PREFIXES: list[Key] = ["a", LONG, ("a",), ("b-1",), (7,)]
 STREAMS = ["s", "t"]
 REDUCERS: list[dict[str, int]] = [{"s": 2, "t": 5}, {"s": 100, "t": 1}, {"s": 3}, {}]
 """For the streams that have a reducer, the number of operations between snapshots."""
+BY_KEY = key_tag(STREAMS)
 IMPORTED_AT = 1_600_000_000_000_000_000
 
 VALUES: list[Any] = [None, 1, "text", [1, {"a": None}], {"b": 1.5, "a": "é"}]
@@ -123,8 +135,9 @@ def capture(call: Callable[[], Any]) -> Any:
 
 
 def compare(model: Callable[[], Any], real: Callable[[], Any]) -> Any:
-    """Assert that the model and the journal give the same result, and return it."""
-    expected, actual = capture(model), capture(real)
+    """Call the journal and then the model. Assert that they give the same result, and return it."""
+    actual = capture(real)
+    expected = capture(model)
     if expected[0] == "raised":
         assert actual[:2] == expected[:2], (expected, actual)
         assert {name: getattr(actual[2], name) for name in expected[2]} == expected[2]
@@ -182,6 +195,7 @@ class JournalMachine(RuleBasedStateMachine):
         self.path = self.directory / "journal"
         self.model = Model(1_700_000_000_000_000_000)
         self.reducers: dict[str, int] = {}
+        self.has_tag = False
         self.has_restarted = False
         self.j = self.open()
         self.calls: list[str] = []
@@ -191,7 +205,16 @@ class JournalMachine(RuleBasedStateMachine):
 
     def reopen(self, **options: Any) -> None:
         self.j.close()
-        self.j = self.open(state=[collecting(*each) for each in self.reducers.items()], **options)
+        reducers = [collecting(*each) for each in self.reducers.items()]
+        self.j = self.open(state=reducers, tags=[BY_KEY] if self.has_tag else [], **options)
+        self.copy_tag_records()
+
+    def copy_tag_records(self) -> None:
+        """Give the model the records of tags with which the last call began. The API does not specify their number."""
+        for entry in self.j.log(after=self.model.head):
+            if entry.kind != "tags":
+                break
+            self.model.add_tag_record()
 
     def teardown(self) -> None:
         self.j.close()
@@ -203,7 +226,12 @@ class JournalMachine(RuleBasedStateMachine):
         step_count += 1
         self.model.now += 1
         self.model.calls, self.calls = [], []
-        result = compare(model, real)
+
+        def after_tag_records() -> Any:
+            self.copy_tag_records()
+            return model()
+
+        result = compare(after_tag_records, real)
         assert self.calls == self.model.calls
         return result
 
@@ -229,11 +257,12 @@ class JournalMachine(RuleBasedStateMachine):
 
     # Operations
 
-    @initialize(reducers=st.sampled_from(REDUCERS))
-    def begin(self, reducers: dict[str, int]) -> None:
-        self.reducers = reducers
-        self.reopen()
+    @initialize(reducers=st.sampled_from(REDUCERS), has_tag=st.booleans())
+    def begin(self, reducers: dict[str, int], has_tag: bool) -> None:
         assert self.j.head() == 0
+        self.reducers = reducers
+        self.has_tag = has_tag
+        self.reopen()
 
     @rule(
         stream=st.sampled_from(STREAMS),
@@ -346,6 +375,16 @@ class JournalMachine(RuleBasedStateMachine):
         self.compare(
             lambda: [(*vars(o).values(), False) for o in self.model.read(stream, after, limit)],
             lambda: [plain_operation(c) for c in self.j.read(stream, after=after, limit=limit)],
+        )
+
+    @precondition(lambda self: self.has_tag)
+    @rule()
+    def read_every_tagged_value(self) -> None:
+        """Read the tag, which builds it. As an invariant, this would never let it stay behind."""
+        numbers = range(len(KEYS))
+        self.compare(
+            lambda: [[(*vars(o).values(), False) for o in self.model.read_tagged(number)] for number in numbers],
+            lambda: [[plain_operation(c) for c in self.j.read(BY_KEY(str(number)))] for number in numbers],
         )
 
     @rule()
@@ -570,9 +609,23 @@ class JournalMachine(RuleBasedStateMachine):
         assert list(self.j.verify(deep=True)) == []
 
     @rule()
+    def add_or_remove_the_tag(self) -> None:
+        self.has_tag = not self.has_tag
+        self.restart()
+        if self.has_tag:
+            self.read_every_tagged_value()
+
+    @rule()
+    def reindex(self) -> None:
+        self.j.reindex()
+        self.copy_tag_records()
+
+    @rule()
     def restart_as_a_reader(self) -> None:
         self.reopen(readonly=True)
         self.log_matches()
+        if self.has_tag:
+            self.read_every_tagged_value()
         self.load_at_every_position()
         self.compare_states()
         self.effects_match()
