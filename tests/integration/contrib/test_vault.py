@@ -191,7 +191,7 @@ def test_shredded_subject_stays_shredded_in_every_process(vault: Vault, engine: 
 def test_unknown_subject_cannot_be_sealed_or_shredded(vault: Vault) -> None:
     with pytest.raises(LookupError, match="'bob' is unknown"):
         vault.seal("bob", ADDRESS)
-    with pytest.raises(LookupError, match="'bob' is unknown"):
+    with pytest.raises(LookupError, match="'bob', which is unknown; check the ID"):
         vault.shred("bob")
 
 
