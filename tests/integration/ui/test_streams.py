@@ -2,6 +2,7 @@
 
 import contextlib
 import html
+import json
 import re
 from collections import Counter
 from collections.abc import Iterator
@@ -16,8 +17,10 @@ from playwright.sync_api import Page, expect
 import journal
 from journal import App, Intent, Journal, NotPerformed, Retry
 from journal.admin import Admin
+from journal.ui import create_app
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.browser import serve
 from tests.support.threads import BackgroundCall
 
 
@@ -301,6 +304,42 @@ def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None
 
             Admin(app.journal).erase_stream("order/1", actor="ann", reason="request")
             assert "for event" not in client.get(job.url).raise_for_status().text
+
+
+@dataclass
+class Cancelled:
+    reason: str
+
+
+@pytest.mark.needs("chromium")
+def test_pages_show_a_reactions_event_by_its_type_and_fields(page: Page, tmp_path: Path) -> None:
+    stream = "order-" + "0123456789" * 5
+    with contextlib.closing(App(tmp_path / "journal", events=Placed | Cancelled)) as app:
+
+        @app.effect
+        def mail(event: Committed[Cancelled]) -> None:
+            raise TimeoutError
+
+        @app.reaction(Cancelled)
+        def apologize(event: Committed[Cancelled]) -> None:
+            mail(event)
+
+        app.journal.append(stream, Placed(5), op_id="request-0")
+        app.journal.append(stream, Cancelled("sold out"), op_id="request-1")
+        app.recover()
+        with serve(create_app(app, authorize=lambda _: "ann")) as url:
+            page.goto(url)
+            expect(page.locator(".tiles li").first).to_contain_text("0 of 1 parked job")
+            page.goto(f"{url}/stream?name={stream}")
+            expect(page.get_by_role("heading", name="#2 Cancelled")).to_be_visible()
+
+            page.goto(f"{url}/jobs")
+            assert page.locator("td.id").evaluate("cell => cell.scrollWidth <= cell.clientWidth")
+            page.locator("td.cause").get_by_role("link", name="Check the provider").click()
+            arguments, event = page.locator("#records pre").all_inner_texts()[:2]
+
+    assert json.loads(arguments)["event"]["op_id"] == "request-1"
+    assert json.loads(event) == {"$type": "Cancelled", "reason": "sold out"}
 
 
 def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> None:
