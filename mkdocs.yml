@@ -23,9 +23,9 @@ theme:
     - navigation.tabs
     - toc.follow
 extra_css:
-  - boxes.css
+  - looks.css
 hooks:
-  - docs/boxes.py
+  - docs/looks.py
 validation:
   links:
     absolute_links: warn
@@ -48,7 +48,10 @@ plugins:
             docstring_options:
               # Allow custom docstring sections such as "Source:".
               warn_unknown_params: false
-            heading_level: 3
+            docstring_section_style: list
+            heading_level: 2
+            # ruff formats the signatures.
+            line_length: 80
             members_order: source
             merge_init_into_class: true
             separate_signature: true
@@ -63,86 +66,81 @@ markdown_extensions:
   - tables
   - toc:
       permalink: true
-  - pymdownx.highlight
+  - pymdownx.highlight:
+      # looks.css indents the rest of a wrapped line.
+      line_spans: __line
   - pymdownx.superfences:
       custom_fences:
         - name: mermaid
           class: mermaid
           format: !!python/name:pymdownx.superfences.fence_code_format
+# The internals are for contributors. The home page and CONTRIBUTING.md link to them.
+not_in_nav: |
+  /internals/
 nav:
-  - Overview:
-      - index.md
-      - guarantees.md
-      - comparison.md
-      - glossary.md
-  - Building a service:
-      - Tutorial: event-journal/index.md
-      - event-journal/service.md
-      - event-journal/example.md
-      - event-journal/commands.md
-      - event-journal/effects.md
-      - event-journal/consumers.md
-      - event-journal/state.md
-      - event-journal/read.md
-      - event-journal/compact.md
-      - event-journal/erase.md
-      - event-journal/import.md
-  - Writing jobs:
-      - Tutorial: jobs/index.md
-      - jobs/effects.md
-      - jobs/waits.md
-      - jobs/progress.md
-      - jobs/schedules.md
-      - jobs/test.md
-      - Optional topics:
-          - jobs/replay.md
-          - jobs/asyncio.md
-          - jobs/types.md
-          - jobs/recipes.md
-  - Integrations:
-      - integrations/web.md
-      - integrations/django.md
-      - integrations/helpers.md
-      - integrations/agents.md
-      - integrations/langgraph.md
-      - integrations/engines.md
-      - examples/index.md
-  - Running in production:
-      - production/deploy.md
-      - production/change.md
-      - production/postgres.md
-      - production/security.md
-      - production/observe.md
-      - production/incidents.md
-      - production/retention.md
-      - production/back-up.md
-      - production/performance.md
-      - production/platforms.md
-      - production/upgrade.md
+  - Start:
+      - Home: index.md
+      - start/recover.md
+      - start/commands.md
+      - start/fastapi.md
+      - start/how-it-works.md
+      - start/comparison.md
+  - Guides:
+      - guides/effects.md
+      - guides/commands.md
+      - guides/jobs.md
+      - guides/read-models.md
+      - guides/low-level.md
+      - guides/testing.md
+      - guides/changing-code.md
+      - guides/web.md
+      - guides/agents.md
+      - guides/import.md
+  - Operate:
+      - operate/deploy.md
+      - operate/postgres.md
+      - operate/security.md
+      - operate/monitor.md
+      - operate/incidents.md
+      - operate/back-up.md
+      - operate/erase.md
+      - operate/upgrade.md
   - Reference:
-      - reference/index.md
-      - reference/open.md
-      - reference/operations.md
-      - reference/effects.md
-      - reference/recovery.md
-      - reference/asyncio.md
-      - reference/app.md
-      - reference/admin.md
-      - reference/changes.md
-      - reference/restores.md
-      - reference/values.md
-      - reference/errors.md
-      - reference/logs.md
-      - reference/metrics.md
-      - reference/integrations.md
-      - reference/testing.md
+      - reference/guarantees.md
+      - reference/limits.md
+      - reference/rules.md
       - reference/cli.md
-      - reference/sql.md
-  - Internals:
-      - internals/index.md
-      - internals/tour.md
-      - internals/format.md
-      - internals/states.md
-      - internals/replay.md
-      - internals/crashes.md
-      - internals/claims.md
+      - reference/errors.md
+      - reference/observability.md
+      - reference/glossary.md
+      - Python API:
+          - Overview: api/index.md
+          - api/app.md
+          - api/effect.md
+          - api/handler.md
+          - api/job.md
+          - api/read-model.md
+          - api/limit.md
+          - api/retry.md
+          - api/open.md
+          - api/journal.md
+          - api/async-journal.md
+          - api/committed.md
+          - api/transaction.md
+          - api/reducer.md
+          - api/tag.md
+          - api/intent.md
+          - api/attempt.md
+          - api/outcomes.md
+          - api/values.md
+          - api/exceptions.md
+          - api/admin.md
+          - api/vault.md
+          - api/ui.md
+          - api/metrics.md
+          - api/testing.md
+          - api/http.md
+          - api/sql.md
+          - api/django.md
+          - api/pydantic-ai.md
+          - api/langgraph.md

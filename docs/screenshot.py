@@ -158,6 +158,11 @@ def main() -> None:
             top = page.get_by_role("heading", name="Activity").evaluate("node => node.getBoundingClientRect().top")
             page.set_viewport_size({"width": 1280, "height": round(top) + 278})  # ends below the first row of charts
             page.screenshot(path=OUTPUT / "ui.png")
+            page.get_by_role("link", name="send_receipt(").click()
+            button = page.get_by_role("button", name="Record outcome")
+            bottom = button.evaluate("node => node.getBoundingClientRect().bottom")
+            page.set_viewport_size({"width": 1280, "height": round(bottom) + 28})
+            page.screenshot(path=OUTPUT / "effect.png")
         write_payment_history(pathlib.Path(directory) / "shop.journal")
         save_screenshot(browser, "show.png", terminal("journal show shop.journal '[\"charge\",7]'", directory, 150))
         save_screenshot(browser, "demo.png", terminal("journal demo --seed 7", directory, 82))

@@ -1,4 +1,7 @@
-"""The events of an account, and the state that they lead to. `cents` is always the change in the balance."""
+"""The events of an account, and the state that they lead to.
+
+`cents` is always the change in the balance.
+"""
 
 from msgspec import Struct
 

@@ -14,14 +14,19 @@ from pydantic import BaseModel, Field, NonNegativeInt
 
 from journal import App, Committed, Reducer, Refused, Transaction
 from journal.contrib import smtp
-from journal.errors import EffectFailedError, IdentityConflictError, InvalidCursorError, SequenceConflictError
+from journal.errors import (
+    EffectFailedError,
+    IdentityConflictError,
+    InvalidCursorError,
+    SequenceConflictError,
+)
 
 accounts = Reducer(Account, evolve, Account, prefix="account-", events=Event)
 app = App(environ.get("JOURNAL_URL", "bank.journal"), state=accounts)
 
 # Commands
 
-# A read model never skips an event, so accept only values that SQLite can store.
+# A read model never skips an event, so accept only what SQLite can store.
 Name = Annotated[str, Field(pattern=r"^[\w-]{1,40}$")]
 Email = Annotated[str, Field(pattern=r"^[\w.+-]+@[\w.-]+$", max_length=254)]
 Cents = Annotated[int, Field(gt=0, lt=10**12)]
@@ -62,14 +67,20 @@ def move_money(tx: Transaction, transfer: Transfer) -> None:
 # Reactions
 
 
-@app.effect(match=["address"], permanent=smtplib.SMTPRecipientsRefused, on_uncertain="continue")
+@app.effect(
+    match=["address"],
+    permanent=smtplib.SMTPRecipientsRefused,
+    on_uncertain="continue",
+)
 def mail(address: str, subject: str, text: str) -> str:
     message = EmailMessage()
     message["From"] = "bank@example.org"
     message["To"] = address
     message["Subject"] = subject
     message.set_content(text)
-    return smtp.send(lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
+    return smtp.send(
+        lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message
+    )
 
 
 @app.reaction(Opened, permanent=EffectFailedError)
@@ -81,7 +92,11 @@ def welcome(event: Committed[Opened]) -> None:
 @app.reaction(Debited, permanent=EffectFailedError)
 def receipt(event: Committed[Debited]) -> None:
     debit = event.data
-    mail(debit.receipt_to, f"Receipt {event.op_id}", f"You sent {-debit.cents} cents to {debit.target}.")
+    mail(
+        debit.receipt_to,
+        f"Receipt {event.op_id}",
+        f"You sent {-debit.cents} cents to {debit.target}.",
+    )
 
 
 # Read model
@@ -94,7 +109,9 @@ TABLES = [
 
 
 def connect() -> sqlite3.Connection:
-    return sqlite3.connect(environ.get("STATEMENTS_PATH", "bank.sqlite"), timeout=30)
+    return sqlite3.connect(
+        environ.get("STATEMENTS_PATH", "bank.sqlite"), timeout=30
+    )
 
 
 @app.read_model(connect, reset=TABLES)
@@ -110,14 +127,18 @@ api = FastAPI(lifespan=app.lifespan)
 
 @api.post("/accounts")
 async def post_account(customer: Customer) -> dict[str, int]:
-    (opened,) = await app.journal_async.execute(open_account, customer, key=f"open:{customer.name}")
+    (opened,) = await app.journal_async.execute(
+        open_account, customer, key=f"open:{customer.name}"
+    )
     return {"position": opened.position}
 
 
 @api.post("/transfers")
 async def post_transfer(transfer: Transfer) -> dict[str, int]:
     # With authentication, put the user's ID in front of the key.
-    _, credited = await app.journal_async.execute(move_money, transfer, key=transfer.id)
+    _, credited = await app.journal_async.execute(
+        move_money, transfer, key=transfer.id
+    )
     return {"position": credited.position}
 
 
@@ -140,11 +161,17 @@ async def refuse(_request: Request, error: Exception) -> JSONResponse:
 
 
 @api.exception_handler(IdentityConflictError)
-async def refuse_reused_id(_request: Request, _error: Exception) -> JSONResponse:
-    return JSONResponse({"detail": "another request has used this name or ID"}, 409)
+async def refuse_reused_id(
+    _request: Request, _error: Exception
+) -> JSONResponse:
+    return JSONResponse(
+        {"detail": "another request has used this name or ID"}, 409
+    )
 
 
 @api.exception_handler(SequenceConflictError)
 @api.exception_handler(TimeoutError)
 async def ask_to_retry(_request: Request, _error: Exception) -> JSONResponse:
-    return JSONResponse({"detail": "the bank is busy; send the request again"}, 503)
+    return JSONResponse(
+        {"detail": "the bank is busy; send the request again"}, 503
+    )

@@ -1,4 +1,4 @@
-"""What the billing service talks to: a payment provider (localstripe), a mail server (aiosmtpd) and a database."""
+"""A payment provider (localstripe), a mail server (aiosmtpd) and a database."""
 
 import asyncio
 import contextlib
@@ -15,14 +15,18 @@ from sqlalchemy import Engine, text
 
 from journal.contrib import sql
 
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # It uses an old aiohttp API.
+# localstripe uses an old aiohttp API.
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from localstripe import resources, server, webhooks
 
 CARDS = {"good": "4242424242424242", "declined": "4000000000000341"}
 WEBHOOK_SECRET = "whsec_billing"  # noqa: S105 - only for localstripe
 
 Fault = Literal["refuse", "lose-response"] | None
-"""With "refuse", a server answers with an error. With "lose-response", it acts and then breaks the connection."""
+"""With "refuse", a server answers with an error.
+
+With "lose-response", it acts and then breaks the connection.
+"""
 
 
 def create_tables(engine: Engine) -> None:
@@ -35,18 +39,27 @@ def create_tables(engine: Engine) -> None:
 
 
 def add_invoices(engine: Engine, invoices: Iterable[tuple[str, str]]) -> None:
-    """Insert an invoice over 12 euros for each pair of an ID and a customer's name, unless it exists."""
-    insert = "INSERT INTO invoices (id, customer, email, cents) VALUES (:id, :customer, :email, 1200)"
-    rows = [{"id": id_, "customer": f"cus_{name}", "email": f"{name}@example.org"} for id_, name in invoices]
+    """Insert a 12-euro invoice for each ID and customer, unless it exists."""
+    insert = (
+        "INSERT INTO invoices (id, customer, email, cents)"
+        " VALUES (:id, :customer, :email, 1200)"
+    )
+    rows = [
+        {"id": id_, "customer": f"cus_{name}", "email": f"{name}@example.org"}
+        for id_, name in invoices
+    ]
     with engine.begin() as db:
         db.execute(text(f"{insert} ON CONFLICT (id) DO NOTHING"), rows)
 
 
 class Providers:
-    """Both servers, with their records in memory. localstripe has global state, so run one instance at a time.
+    """Both servers, with their records in memory.
+
+    localstripe has global state, so run one instance at a time.
 
     Attributes:
-        on_event: Called before a server responds, with the event, a description and the client's port.
+        on_event: Called before a server responds, with the event, a
+            description and the client's port.
         mails: The subject of each accepted message.
         charge_fault: How requests for a charge fail.
         lookup_fault: How requests for a list of charges fail.
@@ -62,37 +75,61 @@ class Providers:
         self._loop: asyncio.AbstractEventLoop
 
     def charges(self, *, paid: bool = True) -> list[str]:
-        """Return the invoice ID of each successful charge, or of each declined one."""
-        charges = [item for item in list(resources.store.values()) if item.object == "charge"]
-        return [charge.metadata["invoice"] for charge in charges if charge.paid == paid]
+        """Return the invoice IDs of the successful or the declined charges."""
+        charges = [
+            item
+            for item in list(resources.store.values())
+            if item.object == "charge"
+        ]
+        return [
+            charge.metadata["invoice"]
+            for charge in charges
+            if charge.paid == paid
+        ]
 
     def add_customer(self, name: str, card: str) -> None:
-        """Create `cus_NAME` with the cards `card_NAME_good` and `card_NAME_declined`, and choose one as the default."""
+        """Create `cus_NAME` with two cards, and choose one as the default.
+
+        The cards are `card_NAME_good` and `card_NAME_declined`.
+        """
 
         async def add() -> None:  # localstripe starts a task for each event.
             customer = _store_as(resources.Customer(), f"cus_{name}")
             for kind, number in CARDS.items():
-                token = resources.Token(card={"number": number, "exp_month": 12, "exp_year": 2099, "cvc": "123"})
+                token = resources.Token(
+                    card={
+                        "number": number,
+                        "exp_month": 12,
+                        "exp_year": 2099,
+                        "cvc": "123",
+                    }
+                )
                 _store_as(token.card, f"card_{name}_{kind}")
-                resources.Customer._api_add_source(customer.id, token.id)  # noqa: SLF001 - POST /v1/customers/ID/sources
+                # POST /v1/customers/ID/sources
+                add_source = resources.Customer._api_add_source  # noqa: SLF001
+                add_source(customer.id, token.id)
             customer.default_source = f"card_{name}_{card}"
 
         asyncio.run_coroutine_threadsafe(add(), self._loop).result()
 
     def send_webhooks(self, url: str) -> None:
-        """Report each update of a customer to `url`, twice, as Stripe sometimes does."""
+        """Report each update of a customer to `url` twice, as Stripe may."""
         for name in ("first", "repeat"):
-            webhooks.register_webhook(name, url, WEBHOOK_SECRET, ["customer.updated"])
+            webhooks.register_webhook(
+                name, url, WEBHOOK_SECRET, ["customer.updated"]
+            )
 
     @contextlib.contextmanager
     def running(self) -> Iterator[dict[str, str]]:
-        """Serve on free ports in a background thread, and yield the service's environment variables."""
+        """Serve in a thread, and yield the service's environment variables."""
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             self._loop, stack = runner.get_loop(), contextlib.AsyncExitStack()
             thread = threading.Thread(target=self._loop.run_forever)
             thread.start()
             try:
-                yield asyncio.run_coroutine_threadsafe(stack.enter_async_context(self._serve()), self._loop).result()
+                yield asyncio.run_coroutine_threadsafe(
+                    stack.enter_async_context(self._serve()), self._loop
+                ).result()
             finally:
                 self._loop.call_soon_threadsafe(self._loop.stop)
                 thread.join()
@@ -100,15 +137,22 @@ class Providers:
 
     @contextlib.asynccontextmanager
     async def _serve(self) -> AsyncIterator[dict[str, str]]:
-        resources.store.dump_to_disk = lambda: None  # It would rewrite a file with a fixed path after every change.
+        # localstripe would rewrite a fixed file after every change.
+        resources.store.dump_to_disk = lambda: None
         resources.store.clear()
-        application = web.Application(middlewares=[self._observe, *server.app.middlewares])
+        application = web.Application(
+            middlewares=[self._observe, *server.app.middlewares]
+        )
         for route in server.app.router.routes():
-            application.router.add_route(route.method, route.resource.canonical, route.handler)
+            application.router.add_route(
+                route.method, route.resource.canonical, route.handler
+            )
         http = web.AppRunner(application)
         await http.setup()
         await web.TCPSite(http, "127.0.0.1", 0).start()
-        smtp = await self._loop.create_server(lambda: SMTP(self, hostname="localhost"), "127.0.0.1", 0)
+        smtp = await self._loop.create_server(
+            lambda: SMTP(self, hostname="localhost"), "127.0.0.1", 0
+        )
         yield {
             "STRIPE_KEY": "sk_test_billing",
             "STRIPE_URL": f"http://127.0.0.1:{http.addresses[0][1]}",
@@ -124,16 +168,33 @@ class Providers:
             return await handler(request)
         fault = self.lookup_fault
         if request.method == "POST":
-            fault, peer = self.charge_fault, request.get_extra_info("peername", ("", 0))
-            self.on_event("charge-received", (await request.post())["metadata[invoice]"], peer[1])
+            fault, peer = (
+                self.charge_fault,
+                request.get_extra_info("peername", ("", 0)),
+            )
+            self.on_event(
+                "charge-received",
+                (await request.post())["metadata[invoice]"],
+                peer[1],
+            )
         if fault == "refuse":
-            return web.json_response({"error": {"type": "api_error", "message": "Stripe is down"}}, status=503)
+            return web.json_response(
+                {"error": {"type": "api_error", "message": "Stripe is down"}},
+                status=503,
+            )
         response = await handler(request)
         if fault == "lose-response" and request.transport is not None:
             request.transport.abort()
         return response
 
-    async def handle_RCPT(self, _server: SMTP, session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+    async def handle_RCPT(  # noqa: N802 - aiosmtpd calls this name
+        self,
+        _server: SMTP,
+        session: Any,
+        envelope: Any,
+        address: str,
+        _options: Any,
+    ) -> str:
         """Accept a recipient. The message has not been sent yet."""
         self.on_event("mail-started", address, session.peer[1])
         if self.mail_fault == "refuse":
@@ -141,9 +202,17 @@ class Providers:
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
-    async def handle_DATA(self, connection: Any, session: Any, envelope: Any) -> str:  # noqa: N802 - aiosmtpd hook
+    async def handle_DATA(  # noqa: N802 - aiosmtpd calls this name
+        self, connection: Any, session: Any, envelope: Any
+    ) -> str:
         """Store a message."""
-        self.mails.append(str(email.message_from_bytes(envelope.content, policy=email.policy.default)["Subject"]))
+        self.mails.append(
+            str(
+                email.message_from_bytes(
+                    envelope.content, policy=email.policy.default
+                )["Subject"]
+            )
+        )
         self.on_event("mail-stored", self.mails[-1], session.peer[1])
         if self.mail_fault == "lose-response":
             connection.transport.abort()
@@ -152,6 +221,8 @@ class Providers:
 
 def _store_as(resource: Any, new_id: str) -> Any:
     """Give one of localstripe's objects an ID that is easier to type."""
-    resources.store[f"{resource.object}:{new_id}"] = resources.store.pop(f"{resource.object}:{resource.id}")
+    resources.store[f"{resource.object}:{new_id}"] = resources.store.pop(
+        f"{resource.object}:{resource.id}"
+    )
     resource.id = new_id
     return resource

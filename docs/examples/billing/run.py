@@ -1,4 +1,7 @@
-"""Start the providers and the billing service, and bill three invoices: `python run.py [PORT]`."""
+"""Start the providers and the billing service, and bill three invoices.
+
+Usage: `python run.py [PORT]`.
+"""
 
 import os
 import shlex
@@ -11,7 +14,9 @@ from uvicorn.config import LOGGING_CONFIG
 
 if __name__ == "__main__":
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
-    providers = Providers(lambda event, description, _port: print(event, description, flush=True))
+    providers = Providers(
+        lambda event, description, _port: print(event, description, flush=True)
+    )
     with providers.running() as environment:
         os.environ.update(environment)
         os.environ.setdefault("DATABASE_URL", "sqlite:///billing.sqlite")
@@ -26,13 +31,29 @@ if __name__ == "__main__":
         app.close()
 
         names = ["DATABASE_URL", *environment]
-        print("export", *(f"{name}={shlex.quote(os.environ[name])}" for name in names), flush=True)
+        print(
+            "export",
+            *(f"{name}={shlex.quote(os.environ[name])}" for name in names),
+            flush=True,
+        )
         # A restore needs the journal's INFO lines.
         LOGGING_CONFIG["handlers"]["file"] = {
             "class": "logging.FileHandler",
             "filename": "billing.log",
             "encoding": "utf-8",
         }
-        LOGGING_CONFIG["handlers"]["problems"] = {"class": "logging.StreamHandler", "level": "WARNING"}
-        LOGGING_CONFIG["loggers"]["journal"] = {"handlers": ["file", "problems"], "level": "INFO"}
-        uvicorn.run("billing:api", port=port, workers=2, log_config=LOGGING_CONFIG, timeout_worker_healthcheck=60)
+        LOGGING_CONFIG["handlers"]["problems"] = {
+            "class": "logging.StreamHandler",
+            "level": "WARNING",
+        }
+        LOGGING_CONFIG["loggers"]["journal"] = {
+            "handlers": ["file", "problems"],
+            "level": "INFO",
+        }
+        uvicorn.run(
+            "billing:api",
+            port=port,
+            workers=2,
+            log_config=LOGGING_CONFIG,
+            timeout_worker_healthcheck=60,
+        )

@@ -1,4 +1,5 @@
-# Set APP_IMAGE to an image with your code and effect-journal[cli,postgres]. The passwords must be URL-safe.
+# Set APP_IMAGE to an image with your code and effect-journal[cli,postgres].
+# The passwords must be URL-safe.
 services:
   db:
     image: postgres:17
@@ -26,7 +27,9 @@ services:
       - psql
       - postgresql://postgres@db/shop
       - --set=ON_ERROR_STOP=1
-      - --command=DO 'BEGIN CREATE ROLE shop LOGIN; EXCEPTION WHEN duplicate_object THEN END'
+      - >-
+        --command=DO 'BEGIN CREATE ROLE shop LOGIN;
+        EXCEPTION WHEN duplicate_object THEN END'
       - --command=ALTER ROLE shop PASSWORD '${APP_PASSWORD:?}'
       - --command=CALL journal.grant_access('shop', 'writer')
     environment:

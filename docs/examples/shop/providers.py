@@ -1,4 +1,7 @@
-"""A local payment provider (localstripe) and mail server (aiosmtpd). Both keep their records in memory."""
+"""A local payment provider (localstripe) and mail server (aiosmtpd).
+
+Both keep their records in memory.
+"""
 
 import asyncio
 import contextlib
@@ -11,17 +14,25 @@ from typing import Any
 from aiohttp import web
 from aiosmtpd.smtp import SMTP
 
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # It uses an old aiohttp API.
+# localstripe uses an old aiohttp API.
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from localstripe import resources, server
 
-CARDS = {"good": "4242424242424242", "declined": "4000000000000341", "poison": None}
+CARDS = {
+    "good": "4242424242424242",
+    "declined": "4000000000000341",
+    "poison": None,
+}
 
 
 class Providers:
-    """Both servers. localstripe has global state, so run one instance at a time.
+    """Both servers.
+
+    localstripe has global state, so run one instance at a time.
 
     Attributes:
-        on_event: Called before a server responds, with the event, a description and the client's port.
+        on_event: Called before a server responds, with the event, a
+            description and the client's port.
         mails: The order ID and subject of each accepted message.
     """
 
@@ -31,17 +42,23 @@ class Providers:
 
     def charges(self) -> list[str]:
         """Return the order ID of each successful charge."""
-        return [item.description for item in list(resources.store.values()) if item.object == "charge" and item.paid]
+        return [
+            item.description
+            for item in list(resources.store.values())
+            if item.object == "charge" and item.paid
+        ]
 
     @contextlib.contextmanager
     def running(self) -> Iterator[dict[str, str]]:
-        """Serve on free ports in a background thread, and yield the shop's environment variables."""
+        """Serve in a thread, and yield the shop's environment variables."""
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             loop, stack = runner.get_loop(), contextlib.AsyncExitStack()
             thread = threading.Thread(target=loop.run_forever)
             thread.start()
             try:
-                yield asyncio.run_coroutine_threadsafe(stack.enter_async_context(self._serve()), loop).result()
+                yield asyncio.run_coroutine_threadsafe(
+                    stack.enter_async_context(self._serve()), loop
+                ).result()
             finally:
                 loop.call_soon_threadsafe(loop.stop)
                 thread.join()
@@ -49,21 +66,40 @@ class Providers:
 
     @contextlib.asynccontextmanager
     async def _serve(self) -> AsyncIterator[dict[str, str]]:
-        resources.store.dump_to_disk = lambda: None  # It would rewrite a file with a fixed path after every change.
+        # localstripe would rewrite a fixed file after every change.
+        resources.store.dump_to_disk = lambda: None
         resources.store.clear()
         for name, number in CARDS.items():
             customer = resources.Customer()
-            resources.store[f"customer:cus_{name}"], customer.id = customer, f"cus_{name}"
+            resources.store[f"customer:cus_{name}"], customer.id = (
+                customer,
+                f"cus_{name}",
+            )
             if number:
-                token = resources.Token(card={"number": number, "exp_month": 12, "exp_year": 2099, "cvc": "123"})
-                resources.Customer._api_add_source(customer.id, token.id)  # noqa: SLF001 - POST /v1/customers/ID/sources
-        application = web.Application(middlewares=[self._observe, *server.app.middlewares])
+                token = resources.Token(
+                    card={
+                        "number": number,
+                        "exp_month": 12,
+                        "exp_year": 2099,
+                        "cvc": "123",
+                    }
+                )
+                # POST /v1/customers/ID/sources
+                add_source = resources.Customer._api_add_source  # noqa: SLF001
+                add_source(customer.id, token.id)
+        application = web.Application(
+            middlewares=[self._observe, *server.app.middlewares]
+        )
         for route in server.app.router.routes():
-            application.router.add_route(route.method, route.resource.canonical, route.handler)
+            application.router.add_route(
+                route.method, route.resource.canonical, route.handler
+            )
         http = web.AppRunner(application)
         await http.setup()
         await web.TCPSite(http, "127.0.0.1", 0).start()
-        smtp = await asyncio.get_running_loop().create_server(lambda: SMTP(self, hostname="localhost"), "127.0.0.1", 0)
+        smtp = await asyncio.get_running_loop().create_server(
+            lambda: SMTP(self, hostname="localhost"), "127.0.0.1", 0
+        )
         yield {
             "STRIPE_KEY": "sk_test_shop",
             "STRIPE_URL": f"http://127.0.0.1:{http.addresses[0][1]}",
@@ -76,18 +112,33 @@ class Providers:
     async def _observe(self, request: Any, handler: Any) -> Any:
         if request.method == "POST" and request.path == "/v1/charges":
             peer = request.get_extra_info("peername", ("", 0))
-            self.on_event("charge-received", (await request.post())["description"], peer[1])
+            self.on_event(
+                "charge-received",
+                (await request.post())["description"],
+                peer[1],
+            )
         return await handler(request)
 
-    async def handle_RCPT(self, _server: SMTP, session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+    async def handle_RCPT(  # noqa: N802 - aiosmtpd calls this name
+        self,
+        _server: SMTP,
+        session: Any,
+        envelope: Any,
+        address: str,
+        _options: Any,
+    ) -> str:
         """Accept a recipient. The message has not been sent yet."""
         envelope.rcpt_tos.append(address)
         self.on_event("mail-started", address, session.peer[1])
         return "250 OK"
 
-    async def handle_DATA(self, _server: SMTP, session: Any, envelope: Any) -> str:  # noqa: N802 - aiosmtpd hook
+    async def handle_DATA(  # noqa: N802 - aiosmtpd calls this name
+        self, _server: SMTP, session: Any, envelope: Any
+    ) -> str:
         """Store a message."""
         message = email.message_from_bytes(envelope.content)
-        self.mails.append((str(message.get_payload()).strip(), str(message["Subject"])))
+        self.mails.append(
+            (str(message.get_payload()).strip(), str(message["Subject"]))
+        )
         self.on_event("mail-stored", " ".join(self.mails[-1]), session.peer[1])
         return "250 OK"

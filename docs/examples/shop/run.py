@@ -1,4 +1,7 @@
-"""Start the providers and the shop: `python run.py [PORT]`. uvicorn replaces a worker that you kill."""
+"""Start the providers and the shop: `python run.py [PORT]`.
+
+uvicorn replaces a worker that you kill.
+"""
 
 import os
 import sys
@@ -8,7 +11,9 @@ from providers import Providers
 from uvicorn.config import LOGGING_CONFIG
 
 if __name__ == "__main__":
-    with Providers(lambda event, description, _port: print(event, description, flush=True)).running() as environment:
+    with Providers(
+        lambda event, description, _port: print(event, description, flush=True)
+    ).running() as environment:
         os.environ.update(environment)
         # A restore needs the journal's INFO lines.
         LOGGING_CONFIG["handlers"]["file"] = {
@@ -16,8 +21,14 @@ if __name__ == "__main__":
             "filename": "shop.log",
             "encoding": "utf-8",
         }
-        LOGGING_CONFIG["handlers"]["problems"] = {"class": "logging.StreamHandler", "level": "WARNING"}
-        LOGGING_CONFIG["loggers"]["journal"] = {"handlers": ["file", "problems"], "level": "INFO"}
+        LOGGING_CONFIG["handlers"]["problems"] = {
+            "class": "logging.StreamHandler",
+            "level": "WARNING",
+        }
+        LOGGING_CONFIG["loggers"]["journal"] = {
+            "handlers": ["file", "problems"],
+            "level": "INFO",
+        }
         uvicorn.run(
             "shop:api",
             port=int(sys.argv[1]) if sys.argv[1:] else 8000,

@@ -10,7 +10,9 @@ from journal import App, EffectFailedError, NotPerformed
 
 app = App(environ.get("JOURNAL_URL", "shop.journal"))
 api = FastAPI(lifespan=app.lifespan)
-stripe.api_key, stripe.api_base, stripe.max_network_retries = environ["STRIPE_KEY"], environ["STRIPE_URL"], 0
+stripe.api_key = environ["STRIPE_KEY"]
+stripe.api_base = environ["STRIPE_URL"]
+stripe.max_network_retries = 0
 
 
 class Order(BaseModel):
@@ -20,9 +22,18 @@ class Order(BaseModel):
     cents: int
 
 
-@app.effect(match=["order"], permanent=stripe.CardError, not_performed=stripe.InvalidRequestError)
+@app.effect(
+    match=["order"],
+    permanent=stripe.CardError,
+    not_performed=stripe.InvalidRequestError,
+)
 def charge(order: Order) -> str:
-    return stripe.Charge.create(customer=order.customer, amount=order.cents, currency="eur", description=order.id).id
+    return stripe.Charge.create(
+        customer=order.customer,
+        amount=order.cents,
+        currency="eur",
+        description=order.id,
+    ).id
 
 
 @charge.reconcile
@@ -36,7 +47,11 @@ def find_charge(order: Order) -> str:
 @app.effect(not_performed=ConnectionRefusedError, on_uncertain="continue")
 def mail(order: Order, kind: str) -> None:
     with smtplib.SMTP(environ["SMTP_HOST"], timeout=30) as smtp:
-        smtp.sendmail("shop@example.org", order.email, f"Subject: {kind}\r\n\r\n{order.id}")
+        smtp.sendmail(
+            "shop@example.org",
+            order.email,
+            f"Subject: {kind}\r\n\r\n{order.id}",
+        )
 
 
 @app.handler

@@ -9,9 +9,14 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 url = os.environ.get("DATABASE_URL")
 JOURNAL_LOCATION = url or "tickets.journal"
-TABLES_URL = make_url(url).set(drivername="postgresql+asyncpg") if url else "sqlite+aiosqlite:///tickets.sqlite"
+TABLES_URL = (
+    make_url(url).set(drivername="postgresql+asyncpg")
+    if url
+    else "sqlite+aiosqlite:///tickets.sqlite"
+)
 
-# With one pool, requests that wait for the read model could hold all the connections that it needs.
+# With one pool, requests that wait for the read model could hold all the
+# connections that it needs.
 request_engine = create_async_engine(TABLES_URL, pool_pre_ping=True)
 read_model_engine = create_async_engine(TABLES_URL, pool_pre_ping=True)
 RequestSession = async_sessionmaker(request_engine)

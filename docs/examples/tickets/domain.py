@@ -32,13 +32,21 @@ def next_status(_status: str, event: Event) -> str:
     return event.type
 
 
-bookings = Reducer(initial=lambda: "new", apply=next_status, type=str, prefix="booking-", events=Event)
+bookings = Reducer(
+    initial=lambda: "new",
+    apply=next_status,
+    type=str,
+    prefix="booking-",
+    events=Event,
+)
 
 
 def book(tx: Transaction, booking: str, seats: int, card: str) -> None:
     if tx.load(booking) != "new":
         raise Refused("this booking exists")
-    tx.append(booking, Booked(seats=seats, cents=seats * CENTS_PER_SEAT, card=card))
+    tx.append(
+        booking, Booked(seats=seats, cents=seats * CENTS_PER_SEAT, card=card)
+    )
 
 
 def settle(tx: Transaction, booking: str, outcome: Paid | Declined) -> None:

@@ -12,12 +12,12 @@ class CardDeclinedError(Exception):
 
 
 async def create_charge(reference: str, card: str, cents: int) -> str:
-    """Charge a card, and return the receipt. A second call would charge it again."""
+    """Charge a card, and return the receipt. A second call charges again."""
     if card == "declined":
         raise CardDeclinedError(f"cannot charge {cents} cents")
     return await asyncio.to_thread(provider.deliver, reference)
 
 
 async def find_charge(reference: str) -> str | None:
-    """Return the receipt of a charge, or raise `NotPerformed` if there certainly is none."""
+    """Return a charge's receipt. Raise `NotPerformed` if there is no charge."""
     return await asyncio.to_thread(provider.find, reference)

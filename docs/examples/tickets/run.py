@@ -11,4 +11,6 @@ if __name__ == "__main__":
     directory = Path(__file__).parent
     port = int(sys.argv[1]) if len(sys.argv) > 1 else 8000
     command.upgrade(Config(directory / "alembic.ini"), "head")
-    uvicorn.run("server:api", port=port, log_config=str(directory / "logging.json"))
+    uvicorn.run(
+        "server:api", port=port, log_config=str(directory / "logging.json")
+    )

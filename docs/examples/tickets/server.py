@@ -15,7 +15,7 @@ from service import app, sales
 from journal import IdentityConflictError, Refused
 from journal.errors import InvalidOperationError, JournalUnavailableError
 
-# A read model never skips an event, so accept only values that its tables can store.
+# A read model never skips an event, so accept only what it can store.
 ID_PATTERN = r"^[A-Za-z0-9_-]{1,50}$"
 BookingId = Annotated[str, Path(pattern=ID_PATTERN)]
 
@@ -34,8 +34,10 @@ class BookingResponse(BaseModel, from_attributes=True):
 @asynccontextmanager
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     try:
-        await app.journal_async.head()  # Open the journal before the server reports that it is ready.
-        async with app.lifespan(api):  # The worker also continues the jobs that a crash has interrupted.
+        # Open the journal before the server reports that it is ready.
+        await app.journal_async.head()
+        # The worker also continues the jobs that a crash has interrupted.
+        async with app.lifespan(api):
             yield
     finally:
         await app.close_async()
@@ -47,16 +49,21 @@ api = FastAPI(lifespan=lifespan)
 
 
 @api.put("/bookings/{booking_id}")
-async def put_booking(booking_id: BookingId, request: BookingRequest) -> BookingResponse:
+async def put_booking(
+    booking_id: BookingId, request: BookingRequest
+) -> BookingResponse:
     booking = bookings.stream(booking_id)
-    events = await app.journal_async.execute(book, booking, request.seats, request.card, key=f"book:{booking_id}")
+    events = await app.journal_async.execute(
+        book, booking, request.seats, request.card, key=f"book:{booking_id}"
+    )
     await sales.wait_async(events[-1].position, timeout=20)
     return await read_booking(booking)
 
 
 @api.get("/bookings/{booking_id}")
 async def get_booking(booking_id: BookingId) -> BookingResponse:
-    await sales.wait_async(timeout=20)  # During a rebuild, the row may not be back yet.
+    # During a rebuild, the row may not be back yet.
+    await sales.wait_async(timeout=20)
     return await read_booking(bookings.stream(booking_id))
 
 
@@ -74,11 +81,14 @@ async def refuse(_request: Request, error: Exception) -> JSONResponse:
 
 
 @api.exception_handler(IdentityConflictError)
-async def refuse_reused_id(_request: Request, _error: Exception) -> JSONResponse:
+async def refuse_reused_id(
+    _request: Request, _error: Exception
+) -> JSONResponse:
     return JSONResponse({"detail": "another request has used this ID"}, 409)
 
 
-@api.exception_handler(InvalidOperationError)  # During a deployment, old code cannot read a new event.
+# During a deployment, old code cannot read a new event.
+@api.exception_handler(InvalidOperationError)
 @api.exception_handler(JournalUnavailableError)
 @api.exception_handler(TimeoutError)
 async def ask_to_retry(_request: Request, _error: Exception) -> JSONResponse:

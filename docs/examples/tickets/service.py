@@ -8,7 +8,13 @@ from database import JOURNAL_LOCATION, ReadModelSession, Sale
 from domain import Booked, Declined, Event, Paid, bookings, settle
 from sqlalchemy.ext.asyncio import AsyncSession
 
-from journal import App, Committed, EffectFailedError, NotPerformed, current_attempt
+from journal import (
+    App,
+    Committed,
+    EffectFailedError,
+    NotPerformed,
+    current_attempt,
+)
 
 app = App(JOURNAL_LOCATION, state=bookings)
 
@@ -17,14 +23,18 @@ def same_booking(booking: str) -> str:
     return booking
 
 
-@app.effect(once_per=same_booking, permanent=payments.CardDeclinedError, run_timeout=30)
+@app.effect(
+    once_per=same_booking, permanent=payments.CardDeclinedError, run_timeout=30
+)
 async def charge(booking: str, card: str, cents: int) -> str:
     attempt = current_attempt()
     seconds = attempt.remaining
     if seconds is not None and seconds <= 0:
         raise NotPerformed(f"too late to charge for {booking}")
     async with asyncio.timeout(seconds):
-        return await payments.create_charge(attempt.idempotency_key, card, cents)
+        return await payments.create_charge(
+            attempt.idempotency_key, card, cents
+        )
 
 
 @charge.reconcile
@@ -39,7 +49,9 @@ async def take_payment(event: Committed[Booked]) -> None:
     except EffectFailedError:
         await app.journal_async.execute(settle, event.stream, Declined())
     else:
-        await app.journal_async.execute(settle, event.stream, Paid(receipt=receipt))
+        await app.journal_async.execute(
+            settle, event.stream, Paid(receipt=receipt)
+        )
 
 
 @app.read_model(ReadModelSession, reset=[Sale], version=2)
@@ -47,7 +59,8 @@ async def sales(db: AsyncSession, event: Committed[Event]) -> None:
     match event.data:
         case Booked(seats=seats):
             sale = Sale(booking=event.stream, seats=seats, status="booked")
-            sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)  # `at` is in nanoseconds.
+            # `at` is in nanoseconds.
+            sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)
             db.add(sale)
         case Paid() | Declined():
             sale = await db.get_one(Sale, event.stream)

@@ -1,4 +1,7 @@
-"""Each test has its own journal, tables and payment provider, even if DATABASE_URL is set."""
+"""Each test has its own journal, tables and payment provider.
+
+The tests do not use DATABASE_URL, even if it is set.
+"""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -30,7 +33,9 @@ def anyio_backend() -> str:
 @pytest.fixture(autouse=True)
 def _isolate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payments, "provider", FakeProvider(proves_absence=True))
-    monkeypatch.setattr(database, "TABLES_URL", f"sqlite+aiosqlite:///{tmp_path}/test.sqlite")
+    monkeypatch.setattr(
+        database, "TABLES_URL", f"sqlite+aiosqlite:///{tmp_path}/test.sqlite"
+    )
     command.upgrade(ALEMBIC, "head")
     # A pooled connection would outlive the test's event loop.
     engine = create_async_engine(database.TABLES_URL, poolclass=NullPool)
@@ -43,18 +48,27 @@ async def client() -> AsyncIterator[httpx.AsyncClient]:
     with app.override(":memory:", grace=0, replay=True):
         await sales.rebuild_async()
         transport = httpx.ASGITransport(api)
-        async with lifespan(api), httpx.AsyncClient(transport=transport, base_url="http://test") as client:
+        async with (
+            lifespan(api),
+            httpx.AsyncClient(
+                transport=transport, base_url="http://test"
+            ) as client,
+        ):
             yield client
 
 
 async def status_after_payment(client: httpx.AsyncClient) -> str:
-    events = [event async for event in app.journal_async.read(stream="booking-7")]
+    events = [
+        event async for event in app.journal_async.read(stream="booking-7")
+    ]
     await take_payment.job(events[0]).result_async(timeout=30)
     response = await client.get("/bookings/7")
     return str(response.json()["status"])
 
 
-async def test_repeated_request_is_charged_once(client: httpx.AsyncClient) -> None:
+async def test_repeated_request_is_charged_once(
+    client: httpx.AsyncClient,
+) -> None:
     for _ in range(2):
         response = await client.put("/bookings/7", json=REQUEST)
         assert response.json()["seats"] == 2
@@ -63,7 +77,9 @@ async def test_repeated_request_is_charged_once(client: httpx.AsyncClient) -> No
     assert sum(payments.provider.deliveries().values()) == 1
 
 
-async def test_charge_without_a_response_is_looked_up(client: httpx.AsyncClient) -> None:
+async def test_charge_without_a_response_is_looked_up(
+    client: httpx.AsyncClient,
+) -> None:
     payments.provider.fail_next(TimeoutError)
 
     await client.put("/bookings/7", json=REQUEST)
@@ -72,13 +88,17 @@ async def test_charge_without_a_response_is_looked_up(client: httpx.AsyncClient)
     assert sum(payments.provider.deliveries().values()) == 1
 
 
-async def test_declined_card_ends_the_booking(client: httpx.AsyncClient) -> None:
+async def test_declined_card_ends_the_booking(
+    client: httpx.AsyncClient,
+) -> None:
     await client.put("/bookings/7", json=REQUEST | {"card": "declined"})
 
     assert await status_after_payment(client) == "declined"
 
 
-async def test_other_request_with_the_same_id_is_refused(client: httpx.AsyncClient) -> None:
+async def test_other_request_with_the_same_id_is_refused(
+    client: httpx.AsyncClient,
+) -> None:
     await client.put("/bookings/7", json=REQUEST)
 
     response = await client.put("/bookings/7", json=REQUEST | {"seats": 3})

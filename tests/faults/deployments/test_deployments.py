@@ -18,7 +18,7 @@ ROLLING_ON_POSTGRES = ["New tag for a renamed field", "Union with a new input cl
 
 
 def guide_table() -> dict[str, Outcome]:
-    guide = (ROOT / "docs/production/change.md").read_text()
+    guide = (ROOT / "docs/guides/changing-code.md").read_text()
     section = guide.partition("## Find your change")[2].partition("\n## ")[0]
     _header, *rows = re.findall(r"^\| ([^|]+) \| (\w+)", section, re.MULTILINE)
     return {name: Outcome[outcome.upper()] for name, outcome in rows}
@@ -56,7 +56,7 @@ def test_old_and_new_workers_run_side_by_side_on_postgres(postgres_server: str) 
 
 
 def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
-    text = (ROOT / "docs/guarantees.md").read_text() + (ROOT / "docs/reference/app.md").read_text()
+    text = (ROOT / "docs/reference/limits.md").read_text()
     limits = " ".join(text.split())
     for change in HURRIED:
         if change.worst is Outcome.WRONG:

@@ -1,5 +1,6 @@
 """The public names and their reference documentation."""
 
+import inspect
 import re
 
 import journal
@@ -83,7 +84,7 @@ MODULES = (
     journal.contrib.prometheus,
     journal.contrib.opentelemetry,
 )
-PAGES = {path: path.read_text(encoding="utf-8") for path in (ROOT / "docs" / "reference").glob("*.md")}
+PAGES = {path: path.read_text(encoding="utf-8") for path in (ROOT / "docs" / "api").glob("*.md")}
 DOCUMENTED = {name for text in PAGES.values() for name in re.findall(r"^::: ([\w.]+)$", text, re.MULTILINE)}
 
 
@@ -106,11 +107,14 @@ def test_reference_documents_only_public_names() -> None:
     }
     exported.add("journal.contrib.django.tasks.JournalBackend")  # Importing it needs Django 6.
 
-    assert names - exported - journal_methods() == set()
+    assert names - exported == set()
 
 
-def journal_methods() -> set[str]:
-    return {f"journal.Journal.{name}" for name in dir(journal.Journal) if not name.startswith("_")}
+def test_overview_lists_each_method_of_journal_once() -> None:
+    listed = re.findall(r"\[journal\.Journal\.(\w+)\]", PAGES[ROOT / "docs" / "api" / "index.md"])
+    methods = [name for name, _ in inspect.getmembers(journal.Journal, inspect.isfunction) if not name.startswith("_")]
+
+    assert sorted(listed) == methods
 
 
 def test_journal_reexports_the_recovery_types() -> None:

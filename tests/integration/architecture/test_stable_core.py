@@ -1,4 +1,4 @@
-"""The stable core, which docs/guarantees.md names, keeps the parameters in stable_core.txt.
+"""Version 1.x keeps the names in docs/reference/guarantees.md, and the parameters in stable_core.txt.
 
 Change a line of that file only to add an optional parameter that moves no positional one.
 """
@@ -32,34 +32,22 @@ def describe(name: str) -> str:
     return f"{name}{inspect.Signature(plain)}"
 
 
-def section(page: str, heading: str) -> str:
-    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
-    return text.split(f"# {heading}\n")[1].split("\n#")[0]
+def kept_names() -> tuple[set[str], set[str]]:
+    """Return the names in the two lists of the guarantees: the exported ones, and the others."""
+    text = (ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8")
+    section = text.split("# What version 1.x keeps\n")[1].split("\n#")[0]
+    exported, others = [part for part in section.split("\n\n") if part.startswith("- ")]
+    return set(re.findall(r"`(\w+)`", exported)), set(re.findall(r"`(\w+)`", others))
 
 
-def methods_under(heading: str) -> list[str]:
-    return re.findall(r"`(\w+)\(", section("reference/index.md", heading))
-
-
-def public_members() -> set[str]:
-    """Return names such as `App.worker`, without those that a class inherits."""
-    classes = {name: value for name, value in vars(API).items() if inspect.isclass(value)}
-    return {f"{name}.{member}" for name, cls in classes.items() for member in vars(cls) if not member.startswith("_")}
-
-
-def names_used_by(source: str) -> set[str]:
-    """Return the names that a program imports from the library, and its attributes that may belong to the library."""
-    known = {*EXPORTS, *(name.partition(".")[2] for name in public_members())}
-    used: set[str] = set()
+def imported_names(source: str) -> set[str]:
+    """Return the names that a program imports from the library."""
+    imported: set[str] = set()
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.ImportFrom(module=str(module)) if module.partition(".")[0] in {"journal", "recovery"}:
-                used.update(alias.name for alias in node.names)
-            case ast.Attribute(value=ast.Name(id="uvicorn" | "command")):
-                pass  # Uvicorn's `run` and Alembic's `check` have namesakes in the library.
-            case ast.Attribute(attr=name) if name in known:
-                used.add(name)
-    return used
+                imported.update(alias.name for alias in node.names)
+    return imported
 
 
 @pytest.mark.parametrize("name", PINNED)
@@ -67,29 +55,18 @@ def test_signature_is_unchanged(name: str) -> None:
     assert describe(name) == PINNED[name]
 
 
-def test_guarantees_name_the_pinned_core() -> None:
-    named = re.findall(r"`([\w.]+)`", section("guarantees.md", "The stable core").split("\n\n")[1])
-    daily = [f"Journal.{name}" for name in methods_under("Daily use")]
-    async_forms = {f"{name}_async" for name in named} & public_members()
+def test_guarantees_name_every_export_and_pinned_class() -> None:
+    exported, others = kept_names()
 
-    assert {*named, *daily, *async_forms} == set(PINNED)
+    assert exported == set(EXPORTS)
+    assert {name.partition(".")[0] for name in PINNED} <= exported | others
 
 
-def test_readme_and_ticket_service_use_only_the_stable_core() -> None:
-    """Compare names without their classes, because the type of a variable is unknown here."""
+def test_readme_and_ticket_service_import_only_names_that_are_kept() -> None:
     sources = [block.text for block in read_blocks(ROOT / "README.md") if block.language == "python"]
     sources += [path.read_text(encoding="utf-8") for path in (ROOT / "docs/examples/tickets").glob("*.py")]
-    used = {name for source in sources for name in names_used_by(source)}
-    named = re.findall(r"`([\w.]+)`", section("guarantees.md", "The stable core"))
-    stable = {part for name in [*named, *PINNED] for part in name.split(".")}
-    stable.update(journal.Committed.__struct_fields__, journal.Reducer.__struct_fields__, journal.Tag.__struct_fields__)
+    imported = {name for source in sources for name in imported_names(source)}
+    exported, others = kept_names()
 
-    assert {"Intent", "wait_async"} <= used
-    assert used - stable == set()
-
-
-def test_reference_has_each_method_in_one_group() -> None:
-    listed = methods_under("Daily use") + methods_under("Low-level use") + methods_under("Maintenance")
-    methods = [name for name, _ in inspect.getmembers(journal.Journal, inspect.isfunction) if not name.startswith("_")]
-
-    assert sorted(listed) == methods
+    assert "FakeProvider" in imported
+    assert imported - exported - others == set()

@@ -9,6 +9,8 @@ Block types:
 - `...` in expected output matches any text.
 - `<!-- no-run: reason -->` on the line above a python or console block skips it.
 
+A line of a block has at most 80 columns.
+
 To run one page in the current directory: `python pages.py PAGE`.
 """
 
@@ -36,6 +38,7 @@ PAGES = [
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 COMMAND_SECONDS_MAX = 120
+COLUMNS_MAX = 80
 
 _FENCE = re.compile(r"(?P<indent> *)(?P<ticks>```+)(?P<info>.*)")
 _TITLE = re.compile(r'title="(?P<title>[^"]*)"')
@@ -100,6 +103,11 @@ def read_commands(block: Block) -> Iterator[tuple[str, str]]:
             expected += f"{line}\n"
     if command:
         yield command, expected
+
+
+def wide_lines(code: str) -> list[str]:
+    """Return the lines that are too wide for a page of the site."""
+    return [line for line in code.splitlines() if len(line) > COLUMNS_MAX]
 
 
 def check_output(block: Block, expected: str, actual: str) -> None:

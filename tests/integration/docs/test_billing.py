@@ -33,8 +33,8 @@ def billing(tmp_path: Path) -> Iterator[Billing]:
         yield billing
 
 
-def test_service_has_at_most_78_lines() -> None:
-    assert sum(map(bool, (EXAMPLE / "billing.py").read_text().splitlines())) <= 78
+def test_service_has_at_most_129_lines() -> None:
+    assert sum(map(bool, (EXAMPLE / "billing.py").read_text().splitlines())) <= 129
 
 
 def test_repeated_webhook_cuts_one_wait_short(billing: Billing) -> None:

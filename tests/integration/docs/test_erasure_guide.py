@@ -1,4 +1,4 @@
-"""Continue the service of the guide to erasure. The page itself searches the files for the address, and rebuilds."""
+"""Continue the service of the guide to erasure. The page itself searches the files for the address."""
 
 import contextlib
 import pathlib
@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
-PAGE = ROOT / "docs/event-journal/erase.md"
+PAGE = ROOT / "docs/operate/erase.md"
 AFTERWARDS = """
 from customers import Placed, set_address
 from journal import Refused
@@ -41,7 +41,8 @@ def test_later_requests_keep_the_orders_and_do_not_restore_the_address(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(PAGE)
-    run("".join(block.text for block in read_blocks(PAGE) if block.language == "python" and not block.title))
+    [erasure] = [block.text for block in read_blocks(PAGE) if "forget.submit" in block.text]
+    run(erasure)
 
     assert run(AFTERWARDS) == "the customer was erased\ncompleted\n"
 

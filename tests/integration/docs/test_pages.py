@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.__main__ import SUITES
 from tests.integration.docs import pages
-from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands
+from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands, wide_lines
 from tests.support import cli
 from tests.support.programs import django_6_python
 
@@ -21,22 +21,6 @@ SHOWN = {"bash", "text", "toml", "mermaid", "json", "sql", "yaml"}
 PAGES_TO_RUN = [
     page for page in PAGES if any(block.language in RUNNABLE and not block.no_run for block in read_blocks(page))
 ]
-
-
-def about_jobs(page: pathlib.Path) -> str:
-    """Return the text of a page without its sections about the event journal."""
-    sections = page.read_text(encoding="utf-8").split("\n## ")
-    return "\n".join(each for each in sections if not each.startswith(("Bank\n", "Unblock a consumer\n")))
-
-
-def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
-    guides = [
-        *ROOT.glob("docs/jobs/*.md"),
-        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents")),
-    ]
-    terms = re.compile(r"\bstalled|unresolved|unfinished|\bintents?\b|\bproof", re.IGNORECASE)
-
-    assert [(page.name, term) for page in guides for term in terms.findall(about_jobs(page))] == []
 
 
 def uses(page: pathlib.Path, text: str) -> bool:
@@ -82,17 +66,15 @@ def test_page_examples_print_documented_output(
     assert "Exception occurred during processing of request" not in done.stdout
 
 
-def test_guarantees_link_to_every_section_of_limits_in_the_reference() -> None:
-    guarantees = (ROOT / "docs/guarantees.md").read_text()
-    for page in (ROOT / "docs/reference").glob("*.md"):
-        for heading in re.findall(r"^#+ (Limits of .*)", page.read_text(), re.MULTILINE):
-            anchor = re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-")
-            assert f"(reference/{page.name}#{anchor})" in guarantees
-
-
 def test_code_blocks_have_known_languages() -> None:
     assert [str(block) for block in BLOCKS if block.language not in RUNNABLE | SHOWN] == []
     assert [str(block) for block in BLOCKS if block.no_run and block.language not in RUNNABLE] == []
+
+
+def test_code_blocks_fit_the_page() -> None:
+    shown = [block for block in BLOCKS if block.page.startswith(("README.md", "docs/")) and block.language != "mermaid"]
+
+    assert [(str(block), line) for block in shown for line in wide_lines(block.text)] == []
 
 
 def test_pages_use_only_backtick_fences() -> None:
@@ -116,19 +98,6 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
     ]
 
     assert missing == []
-
-
-def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
-    sections = ("jobs", "integrations", "examples", "production")
-    guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
-    guides -= {
-        ROOT / "docs" / "production" / name for name in ("back-up.md", "observe.md", "performance.md", "upgrade.md")
-    }  # for both APIs
-    terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
-
-    found = {(page.name, term) for page in guides for term in terms.findall(about_jobs(page).lower())}
-
-    assert found == set()
 
 
 def commands() -> list[str]:

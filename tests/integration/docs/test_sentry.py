@@ -37,7 +37,7 @@ with journal.open(":memory:") as j:
 
 def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/production/observe.md")
+    write_files(ROOT / "docs/operate/monitor.md")
 
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
 

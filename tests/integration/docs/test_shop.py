@@ -18,8 +18,8 @@ from tests.support.shop import Shop
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
 
 
-def test_service_has_at_most_41_lines() -> None:
-    assert sum(map(bool, (EXAMPLE / "shop.py").read_text().splitlines())) <= 41
+def test_service_has_at_most_55_lines() -> None:
+    assert sum(map(bool, (EXAMPLE / "shop.py").read_text().splitlines())) <= 55
 
 
 def test_200_orders_survive_40_kills(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The tickets example, copied and run as its guide describes. `.ci/run lint` checks its types."""
+"""The tickets example, copied and run as the third tutorial describes. `.ci/run lint` checks its types."""
 
 import contextlib
 import json
@@ -19,13 +19,12 @@ import pytest
 import journal
 from journal.contrib import sql
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, read_blocks
+from tests.integration.docs.pages import ROOT
 from tests.support import cli
 from tests.support.postgres import Cluster, free_port
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 EXAMPLE = ROOT / "docs/examples/tickets"
-BLOCKS = list(read_blocks(ROOT / "docs/event-journal/example.md"))
 UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--port")
 DIE_AFTER_CHARGE = """
 import os, signal
@@ -113,12 +112,6 @@ def count_charges() -> list[int]:
     return list(FakeProvider("payments.sqlite").deliveries().values())
 
 
-def test_excerpts_in_the_guide_match_the_example() -> None:
-    excerpts = [block for block in BLOCKS if block.language == "python"]
-
-    assert [str(block) for block in excerpts if block.text not in Path(block.title).read_text()] == []
-
-
 def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DATABASE_URL", "postgresql://127.0.0.1:1/production")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
@@ -188,7 +181,7 @@ def test_two_processes_without_create_survive_a_kill_and_a_migration(
 
 
 def create_role(url: str) -> None:
-    (statements,) = [block.text for block in BLOCKS if block.language == "sql"]
+    statements = (EXAMPLE / "grants.sql").read_text(encoding="utf-8")
     with psycopg.connect(url) as db:
         db.execute("CREATE ROLE tickets LOGIN PASSWORD 'secret'")
         db.execute(statements)

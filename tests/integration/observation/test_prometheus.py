@@ -242,10 +242,12 @@ def test_metrics_show_an_incident(collector: Collector) -> None:
 def test_reference_and_alert_rules_name_the_metrics_that_exist() -> None:
     with journal.open(":memory:") as j:
         names = {family.name for family in JournalCollector(j).describe()}
-    reference, guide = (ROOT / "docs" / page for page in ("reference/metrics.md", "production/observe.md"))
+    reference = (ROOT / "docs/reference/observability.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/operate/monitor.md").read_text(encoding="utf-8")
+    _, _, metrics = reference.partition("\n## Metrics\n")
 
-    documented = re.findall(r"`(journal_\w+?)(?:_total)?`", reference.read_text(encoding="utf-8"))
-    rules = re.findall(r"expr: .*?(journal_\w+)", guide.read_text(encoding="utf-8"))
+    documented = re.findall(r"`(journal_\w+?)(?:_total)?`", metrics)
+    rules = re.findall(r"expr: .*?(journal_\w+)", guide)
     assert set(rules) < set(documented) == names
 
 

@@ -17,7 +17,8 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a directory with the README's programs and the ticket service, and return it."""
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "README.md")
-    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "tickets.py"]
+    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["service.py", "shop.py"]
+    Path("service.py").rename("shop_service.py")  # The ticket service has a file of the same name.
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
     return tmp_path
 

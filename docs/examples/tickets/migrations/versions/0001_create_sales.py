@@ -17,4 +17,5 @@ def upgrade() -> None:
 
 
 def downgrade() -> None:
-    op.drop_table("sales")  # The checkpoint remains, so rebuild the read model if you upgrade again.
+    # The checkpoint remains, so rebuild the read model if you upgrade again.
+    op.drop_table("sales")

@@ -8,8 +8,11 @@ down_revision = "0001"
 
 
 def upgrade() -> None:
-    # The column allows NULL, because version 1 inserts rows until it is replaced.
-    op.add_column("sales", sa.Column("booked_at", sa.DateTime(timezone=True), nullable=True))
+    # Allow NULL, because version 1 inserts rows until it is replaced.
+    op.add_column(
+        "sales",
+        sa.Column("booked_at", sa.DateTime(timezone=True), nullable=True),
+    )
 
 
 def downgrade() -> None:
