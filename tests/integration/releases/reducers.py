@@ -349,7 +349,7 @@ def struct_with_the_value_of_an_enum(cart: Any, _: Sold) -> Any:
     return cart
 
 
-@case(StructCart, limit="the order of a set")
+@case(StructCart, limit="a set's order")
 def struct_with_the_first_of_a_set(cart: StructCart, sale: Sold) -> StructCart:
     cart.total += next(iter(cart.customers), 0)
     cart.customers.add(sale.customer)

@@ -94,7 +94,7 @@ def test_reducer_that_differs_without_copies_meets_a_documented_limit(
 ) -> None:
     reducer = CASES[name].reducer(copy=False)
     store_without_a_reducer(tmp_path / "stored")
-    reference = Path(__file__).parents[3] / "docs" / "reference" / "operations.md"
+    reference = Path(__file__).parents[3] / "docs" / "reference" / "limits.md"
 
     assert past_states(tmp_path / "stored", reducer) != old_states(name)
     assert CASES[name].limit in reference.read_text(encoding="utf-8")
