@@ -1,9 +1,22 @@
 """Import side effects. `lint-imports` checks the layers."""
 
+import importlib
+import pkgutil
 import subprocess
 import sys
 
 import pytest
+
+import journal
+import recovery
+
+
+def test_every_module_can_be_imported() -> None:
+    for package in (journal, recovery):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            needs_django_6 = module.name == "journal.contrib.django.tasks"
+            if not module.name.endswith("__main__") and not needs_django_6:
+                importlib.import_module(module.name)
 
 
 def test_importing_journal_loads_no_optional_modules() -> None:
