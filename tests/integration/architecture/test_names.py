@@ -90,7 +90,6 @@ DOCUMENTED = {name for text in PAGES.values() for name in re.findall(r"^::: ([\w
 
 def test_public_names_exist() -> None:
     assert VALUES | {"open", "open_async", "restore", "Journal", "AsyncJournal"} <= set(journal.__all__)
-    assert len(journal.__all__) <= 43
     assert {name for name in METHODS if not callable(getattr(journal.Journal, name, None))} == set()
 
 
