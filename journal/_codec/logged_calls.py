@@ -43,10 +43,11 @@ def _reaction_families(key: Key | None) -> list[str]:
 
     Version 0.7 logged no family, but held an equal call for another event of the same stream. That call stays held.
     """
-    match key:
-        case (str(_handler), int(_epoch), str(job_id), _function, _arguments, _number) if "/" in job_id:
-            return [reactions_family(job_id)]
-    return []
+    job = _job_of(key)
+    if job is None:
+        return []
+    _handler, _epoch, job_id = job
+    return [reactions_family(job_id)] if "/" in job_id else []
 
 
 def logged_key(effect: LostRow) -> Key | None:
@@ -58,10 +59,17 @@ def logged_key(effect: LostRow) -> Key | None:
 def jobs_of(effect: LostRow) -> list[str]:
     """Return the digests of the jobs that have made a logged call. In the logs of 0.7, only the key may name the job."""
     jobs = set(effect.jobs)
-    match logged_key(effect):
-        case (str(handler), int(epoch), str(job_id), _function, _arguments, _number):
-            jobs.add(job_digest((handler, epoch, job_id)))
+    if job := _job_of(logged_key(effect)):
+        jobs.add(job_digest(job))
     return sorted(jobs)
+
+
+def _job_of(key: Key | None) -> tuple[str, int, str] | None:
+    """Return the handler, epoch and ID of the job that a key names, or `None`."""
+    match key:
+        case (str(handler), int(epoch), str(job_id), _function, _arguments, _number):
+            return handler, epoch, job_id
+    return None
 
 
 def function_and_arguments(key: Key | None) -> tuple[str, str] | None:
