@@ -35,7 +35,7 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
     view.line.insert(0 if permit.since else len(view.line), open_call)
     try:
         permit.since = permit.since or ctx.now()
-        while execution.may_wait_in_process:
+        while execution.short_waits.may_wait:
             served_at = max(open_call.started_at, view.freed_at)
             if ctx.monotonic() > served_at + STARVED_SECONDS:  # Even if a slot seems free: it may lose every race.
                 break
@@ -45,17 +45,17 @@ def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> 
                     return has_slot
             if ctx.monotonic() > max(open_call.started_at, view.freed_at, view.moved_at) + WAIT_SECONDS:
                 break
-            if execution.should_give_way:
+            if execution.short_waits.should_give_way:
                 raise execution.suspend(Ending(event="release"))
-            execution.has_waited_in_process = True
-            execution.is_waiting_in_process = True
+            execution.short_waits.has_waited = True
+            execution.short_waits.is_waiting = True
             yield Block(open_call, POLL_SECONDS)
             execution.check()
             if ctx.monotonic() > execution.confirmed_at + _CONFIRM_SECONDS:
                 yield from execution.confirm_claim()
         return False
     finally:
-        execution.is_waiting_in_process = False
+        execution.short_waits.is_waiting = False
         view.line.remove(open_call)
         view.wake_first()
 
