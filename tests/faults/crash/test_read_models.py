@@ -28,9 +28,12 @@ class Sold:
 class ReadModelInjector(CrashInjector):
     """Counts only the points in the read model's thread, which come in the same order in each run."""
 
+    last_point = ""
+
     def reach(self, point: str) -> None:
         if threading.current_thread().name == "journal-read-model":
             super().reach(point)
+            self.last_point = point
 
 
 def open_shop(url: str, server: str) -> tuple[App, ReadModel]:
@@ -61,6 +64,7 @@ def sell_and_crash(url: str, server: str, crash_at: int) -> None:
     app, sales = open_shop(url, server)
     with contextlib.closing(app), app.worker(handlers=[sales]):
         sell(app, 2 * crash_at - 1)
+        wait_until(lambda: injector.last_point == "after save")  # The cursor is visible before its save returns.
         with injector.armed():
             sell(app, 2 * crash_at)
 
