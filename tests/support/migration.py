@@ -80,6 +80,14 @@ class OtherVersion:
         self.process.communicate()
 
 
+def extract_release(release: str, directory: Path) -> Path:
+    """Put the packages, examples and tests of a release into a directory, and return that directory."""
+    command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples", "tests"]
+    archive = subprocess.check_output(command, cwd=ROOT)
+    zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
+    return directory
+
+
 @pytest.fixture(scope="session")
 def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     """Return a function that returns a directory with the packages, examples and tests of a release, such as "0.7".
@@ -89,31 +97,21 @@ def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], 
 
     @functools.cache
     def extract(release: str) -> Path:
-        command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples", "tests"]
         try:
-            archive = subprocess.check_output(command, cwd=ROOT)
+            return extract_release(release, tmp_path_factory.mktemp("release"))
         except (FileNotFoundError, subprocess.CalledProcessError):
             if os.environ.get("JOURNAL_REQUIRE_PROGRAMS"):
                 raise
             pytest.skip(f"the commit of version {release} is not available")
-        directory = tmp_path_factory.mktemp("release")
-        zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
-        return directory
 
     return extract
 
 
 @pytest.fixture
-def start_release(release_source: Callable[[str], Path]) -> Iterator[Callable[[str], OtherVersion]]:
-    """Return a function that starts a process of a release, such as "0.7". The process ends with the test."""
-    with contextlib.ExitStack() as stack:
-        yield lambda release: stack.enter_context(contextlib.closing(OtherVersion(release_source(release))))
-
-
-@pytest.fixture
-def old_version(start_release: Callable[[str], OtherVersion]) -> OtherVersion:
-    """Return a process of the release whose journals need a migration."""
-    return start_release("0.7")
+def old_version(release_source: Callable[[str], Path]) -> Iterator[OtherVersion]:
+    """Provide a process of the release whose journals need a migration."""
+    with contextlib.closing(OtherVersion(release_source("0.7"))) as process:
+        yield process
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])

@@ -1,26 +1,21 @@
-"""Loading and writing the journals that releases have left. See tests/integration/releases/README.md."""
+"""Loading the journals that releases have left. See tests/integration/releases/README.md."""
 
 import gzip
 import hashlib
 import json
-import re
-import shutil
 import subprocess
 import sys
-import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import journal
 from journal.testing import ManualClock
-from tests.support import cli, postgres
+from tests.support import postgres
 
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 STORES = ("lmdb", "postgres")
 SCHEMA = "release_fixture"
-MIGRATED_FROM = {"migrated": ("v0.7", "migrated"), "migrated_service": ("v0.7", "service")}
-"""The new fixtures that do not start empty, each with the release and name of the fixture that it continues."""
 
 
 @dataclass(frozen=True)
@@ -81,45 +76,3 @@ def checksum(release: str) -> str:
     files = {path.relative_to(root).as_posix(): path for path in root.rglob("*") if path.suffix in (".py", ".gz")}
     lines = [f"{hashlib.sha256(files[name].read_bytes()).hexdigest()}  {name}\n" for name in sorted(files)]
     return hashlib.sha256("".join(lines).encode()).hexdigest()
-
-
-def _write(fixture: Fixture, server: str, work: Path) -> None:
-    """Save the journal of a killed program. Then let the program finish in place, and save the outcome."""
-    fixture.directory.mkdir(parents=True)  # fails if the fixture exists
-    program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
-    location = str(work / "data") if fixture.store == "lmdb" else postgres.with_schema(server, SCHEMA)
-    (work / "provider.jsonl").touch()
-    if fixture.name in MIGRATED_FROM:
-        Fixture(*MIGRATED_FROM[fixture.name], fixture.store).load(location, work)
-        assert cli.run("store", "migrate", location).exit_code == 0
-    run_program(program, "start", fixture.name, location, work)
-    fixture.write("provider.jsonl", (work / "provider.jsonl").read_bytes())
-    if fixture.name == "backup":
-        fixture.write("data.mdb", (work / "backup" / "data.mdb").read_bytes())
-        shutil.rmtree(work / "backup")
-        fixture.load(location, work)
-    elif fixture.store == "lmdb":
-        fixture.write("data.mdb", Path(location, "data.mdb").read_bytes())
-    else:
-        dump = postgres.run("pg_dump", "--rows-per-insert=1000", "--no-owner", "--schema", SCHEMA, server)
-        fixture.write("dump.sql", re.sub(r"(?m)^\\.*\n", "", dump).encode())  # without the commands of psql
-
-    run_program(program, "finish", fixture.name, location, work)
-    fixture.write("provider-finished.jsonl", (work / "provider.jsonl").read_bytes())
-    fixture.write("report.json", (work / "report.json").read_bytes())
-    postgres.sql(server, f"DROP SCHEMA IF EXISTS {SCHEMA}, {SCHEMA}_original CASCADE")
-
-
-def _main(release: str, *names: str) -> None:
-    with postgres.cluster_root():
-        cluster = postgres.Cluster()
-        cluster.start()
-        for name in names:
-            for store in STORES:
-                with tempfile.TemporaryDirectory() as work:
-                    _write(Fixture(release, name, store), cluster.url, Path(work))
-    print(checksum(release))
-
-
-if __name__ == "__main__":
-    _main(*sys.argv[1:])

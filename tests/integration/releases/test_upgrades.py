@@ -15,6 +15,7 @@ from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_prog
 
 CHECKSUMS = {
     "v0.7": "751061e95cc3b29ec60ce8679b7bbae57ea2f346926a7abee8e0d5ae65ba2f5f",
+    "v1.0": "e0e53ff394de2c68e1e9083650bf22b2aa3c639d8c47d0b42a6670b516097784",
 }
 
 NEEDS_RELEASE = pytest.mark.needs("git history")
