@@ -1,8 +1,7 @@
-"""Builds the golden journal. `python -m tests.support.golden` regenerates its files in `data/`."""
+"""Builds the golden journal. `python -m tests.support.golden` writes its rows again in `data/`."""
 
 import contextlib
 import json
-import shutil
 import tempfile
 from pathlib import Path
 from unittest.mock import patch
@@ -170,9 +169,7 @@ def hex_rows(directory: Path) -> dict[str, str]:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         build(Path(name))
-        GOLDEN.mkdir(exist_ok=True)
-        shutil.copyfile(Path(name, "data.mdb"), GOLDEN / "data.mdb")
-    (GOLDEN / "rows.json").write_text(json.dumps(hex_rows(GOLDEN), indent=1) + "\n")
+        (GOLDEN / "rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         build_app(Path(name))
         (DATA / "app-rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")

@@ -38,7 +38,7 @@ from tests.support.stubs import unused
 
 
 def test_written_rows_match_golden_rows(path: Path) -> None:
-    """After an intended format change, run `python -m tests.support.golden`."""
+    """After a change that docs/internals/format.md allows, run `python -m tests.support.golden`."""
     build(path)
     assert hex_rows(path) == json.loads((GOLDEN / "rows.json").read_text())
 
