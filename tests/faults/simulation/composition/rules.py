@@ -74,6 +74,7 @@ class Job:
 
     Attributes:
         op_id: Its ID in the journal. That differs from `id` for the job of a reaction.
+        priority: The highest `own_priority` of this job and of those that it has replaced.
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
         woken_at: When it left the line of its handler's limit, if it has been waiting for a worker since then.
@@ -88,6 +89,7 @@ class Job:
     op_id: str
     handler: Handler
     customer: str
+    own_priority: int
     priority: int
     submitted_at: float
     burst_at: float
@@ -379,7 +381,8 @@ class Rules:
         now, handler = self.world.time, self.handlers[record.stream.rpartition("/")[2]]
         job_id = self._id(record)
         order = self.orders.get(job_id.partition("/")[0], Order(""))
-        job = Job(job_id, record.op_id, handler, order.customer, order.priority * handler.has_priority, now, now, now)
+        priority = order.priority * handler.has_priority
+        job = Job(job_id, record.op_id, handler, order.customer, priority, priority, now, now, now)
         if handler.is_reaction:
             self.events.note_job(Trigger(handler.name, record.op_id))
         if handler.name == SCHEDULE:
@@ -389,9 +392,13 @@ class Rules:
             self._ticks.add(job.id)
         self.jobs[job.id] = job
         if handler.is_debounced:
-            burst = [job, *(each for each in self._ahead(job) if not each.has_started)]
-            job.burst_at = min(each.burst_at for each in burst)
-            job.priority = max(each.priority for each in burst)
+            self._join_burst(job)
+
+    def _join_burst(self, job: Job) -> None:
+        """Give a debounced job the age and priority of the jobs that it will replace."""
+        replaced = [each for each in self._ahead(job) if not each.has_started]
+        job.burst_at = min([job.submitted_at, *(each.burst_at for each in replaced)])
+        job.priority = max([job.own_priority, *(each.priority for each in replaced)])
 
     def _update(self, job: Job, record: JobRecord) -> None:
         if (job.status, job.reason) != (record.status, record.reason):
@@ -403,7 +410,8 @@ class Rules:
             job.is_counted = bool(record.reason == "limit" and not record.due_at and job.call and job.call.limits)
         job.status, job.reason, job.owner = record.status, record.reason, record.owner
         job.due_at = record.due_at and record.due_at / SECOND
-        job.has_started |= job.status == "running"
+        if job.status == "running" and not job.has_started:
+            self._note_start(job)
         job.is_under_way = job.status == "running" or (job.is_under_way and job.status in ("waiting", "pending"))
         if job.reason == "message" and job.due_at:
             job.deadline = job.due_at
@@ -417,6 +425,14 @@ class Rules:
         elif job.status == "cancelled" and not any(each.method == "cancel" for each in self.application.events):
             is_replaced = job.handler.is_debounced and any(job in self._peers(each) for each in self.unfinished())
             self.require(is_replaced, "only a newer job of a burst cancels a job", job)
+
+    def _note_start(self, job: Job) -> None:
+        job.has_started = True
+        if job.handler.is_debounced:
+            # A due job can start before a worker has noticed a newer one, which then begins another burst.
+            for newer in self.unfinished():
+                if job in self._peers(newer):
+                    self._join_burst(newer)
 
     def _check_completion(self, job: Job) -> None:
         calls = Counter(self.calls[self.round, job.id])
