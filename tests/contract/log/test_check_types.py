@@ -260,8 +260,9 @@ def with_shapes(*shapes: dict[str, Any]) -> Callable[[dict[str, Any]], bytes]:
 
 
 def with_deep_unknown_field(history: dict[str, Any]) -> bytes:
+    """Leave the arrays unfinished, because from Python 3.14 the decoder may have enough stack to skip them."""
     ending_in_none = msgspec.msgpack.encode(history | {"unknown": None})
-    return ending_in_none[:-1] + b"\x91" * 100_000 + ending_in_none[-1:]
+    return ending_in_none[:-1] + b"\x91" * 100_000
 
 
 DAMAGED_HISTORIES = {
