@@ -333,12 +333,16 @@ def test_replay_raises_an_old_failure_after_the_result_that_the_handler_saw_firs
     assert (job.result(0), site.done) == (["hotel"], ["undo hotel"])
 
 
-def test_timeout_that_expired_expires_in_a_replay_that_has_time_left(site: Site, app: App) -> None:
+def test_timeout_that_expired_expires_in_a_replay_that_has_time_left(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ship, apologize = site.async_effect("ship"), site.async_effect("apologize")
-    seconds_left = iter([0.001, 3600])
+    seconds_left = iter([5, 3600])
 
     @app.step
     async def fraud_check() -> None:
+        # Let the time pass here. A short timeout could expire before the call, which is not recorded.
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 5)
         await asyncio.Future()
 
     @app.handler
