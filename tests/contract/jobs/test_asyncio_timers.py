@@ -479,9 +479,10 @@ def test_replay_that_beats_a_timeout_does_not_go_on_as_confirmed(site: Site, app
     @app.handler
     async def fulfil(order: int) -> None:
         outcome = "confirmed"
+        seconds_allowed, seconds_needed = (0.01, 3600) if is_slow() else (3600, 0)
         try:
-            async with asyncio.timeout(0.01):
-                await asyncio.sleep(3600 if is_slow() else 0)
+            async with asyncio.timeout(seconds_allowed):
+                await asyncio.sleep(seconds_needed)
         except TimeoutError:
             outcome = "timed out"
         await notify(outcome)
