@@ -15,7 +15,10 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.7": "def240b98fbdae77b153f5f84a13a030ef7edd7f"}
+COMMITS = {
+    "0.7": "def240b98fbdae77b153f5f84a13a030ef7edd7f",
+    "1.0.0rc1": "4f2070919bff14dff8364d27c01812ae514af187",
+}
 
 _MAIN = """
 import json, sys, journal
@@ -111,6 +114,13 @@ def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], 
 def old_version(release_source: Callable[[str], Path]) -> Iterator[OtherVersion]:
     """Provide a process of the release whose journals need a migration."""
     with contextlib.closing(OtherVersion(release_source("0.7"))) as process:
+        yield process
+
+
+@pytest.fixture
+def rc1(release_source: Callable[[str], Path]) -> Iterator[OtherVersion]:
+    """Provide a process of version 1.0.0rc1, which can share a journal with this version."""
+    with contextlib.closing(OtherVersion(release_source("1.0.0rc1"))) as process:
         yield process
 
 
