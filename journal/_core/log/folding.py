@@ -82,7 +82,10 @@ class Folder:
 
 
 class Replay:
-    """Applies stored events to a state, a page at a time. With `checks_each`, each gets the checks of an append.
+    """Applies stored events to a state, a page at a time.
+
+    With `checks_each`, each event gets the checks of an append. If the reducer has `copy=False`, the events are also
+    applied without copies, as `load` applies them, and both ways must give the same states.
 
     Attributes:
         sequence: The sequence of the last event that was applied.
@@ -95,7 +98,8 @@ class Replay:
         self._folder = folder
         self._through = through
         self._checks_each = checks_each
-        self._value: Any = None  # the first argument of the next call, if `state` is out of date
+        self._value: Any = None  # the first argument of the next call that does not start from `state`
+        self._start = start
 
     def add(self, operations: list[bytes]) -> int:
         """Apply the items of an `OperationPage`, and return the position of the last, or 0 if there are none."""
@@ -123,7 +127,23 @@ class Replay:
             subject = self._advance(envelope)
             decode = partial(self._decode, envelope)
             self._keep(envelope, self._folder.apply_checked(self.state, subject, envelope, decode(), decode))
+            if not self._folder.reducer.copy:
+                self._check_without_copies(subject, envelope)
         return self.state.position
+
+    def _check_without_copies(self, subject: Subject, envelope: Committed) -> None:
+        """Apply an event to the previous result itself, and raise unless that gives `state`."""
+        folder, fingerprint = self._folder, self._folder.hooks.schema.fingerprint
+        is_first = envelope.sequence == self._start.sequence + 1
+        previous = folder.codec.load(self._start.json) if is_first else self._value
+        self._value = folder.apply(subject, previous, self._decode(envelope), envelope, envelope.sequence)
+        json = folder.encode(subject, self._value)
+        if json == self.state.json:
+            return
+        # Equal states can have different JSON, because a set has no fixed order.
+        if fingerprint(folder.codec.load(json)) != fingerprint(folder.codec.load(self.state.json)):
+            reason = "apply returns another state if it does not get a copy of the previous one; remove copy=False"
+            raise invalid_operation(subject, reason)
 
     def _decode(self, envelope: Committed) -> Any:
         return self._folder.hooks.schema.decode_operation(envelope).data

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -124,6 +125,61 @@ def test_deep_verify_reports_a_conversion_that_the_replay_missed(open_journal: O
     assert j.load("s").state == "1"  # With copies, it would be "1.0".
     (finding,) = j.verify(deep=True)
     assert "would read back as 'float'" in finding.problem
+
+
+@dataclass
+class Customer:
+    spent: int = 0
+    discount = 0
+
+    def __post_init__(self) -> None:
+        if self.spent >= 100:
+            self.discount = 10
+
+
+def buy(customer: Customer, cents: int) -> Customer:
+    customer.spent += cents - customer.discount
+    return customer
+
+
+@pytest.mark.parametrize("earlier", ["nothing", "snapshot", "compaction"])
+def test_deep_verify_reports_a_state_that_differs_without_copies(open_journal: Open, earlier: str) -> None:
+    reducer = Reducer(Customer, buy, Customer, snapshot_every=3 if earlier == "snapshot" else 100, copy=False)
+    j = open_journal(state=reducer)
+    store(j, 1)
+    if earlier == "compaction":
+        j.compact("s", j.head())
+    store(j, 100)
+    assert list(j.verify(deep=True)) == []
+    store(j, 50)
+
+    (finding,) = j.verify(deep=True)
+
+    assert "event '2'" in finding.problem
+    assert "remove copy=False" in finding.problem
+
+
+def test_deep_verify_accepts_a_set_whose_copy_has_another_order(open_journal: Open) -> None:
+    def toggle(numbers: set[int], event: list[int]) -> set[int]:
+        numbers ^= set(event)
+        return numbers
+
+    j = open_journal(state=Reducer(set, toggle, set[int], copy=False))
+    store(j, [*range(9)], [*range(7)], [1])
+
+    assert list(j.verify(deep=True)) == []
+
+
+def test_state_without_copies_may_have_unset_fields(open_journal: Open) -> None:
+    class Profile(msgspec.Struct):
+        name: str | msgspec.UnsetType = msgspec.UNSET
+        phone: str | msgspec.UnsetType = msgspec.UNSET
+
+    j = open_journal(state=Reducer(Profile, lambda _, name: Profile(name), Profile, copy=False))
+    store(j, "Ann")
+
+    assert j.load("s").state == Profile("Ann")
+    assert list(j.verify(deep=True)) == []
 
 
 def test_check_applies_the_events_of_a_stream_without_a_snapshot(open_journal: Open, path: Any) -> None:
