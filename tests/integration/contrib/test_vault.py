@@ -5,7 +5,9 @@ import dataclasses
 import importlib
 import json
 import logging
+import multiprocessing
 import pickle
+import sqlite3
 import sys
 import time
 import traceback
@@ -20,6 +22,7 @@ import sqlalchemy as sa
 from journal.contrib import vault as vault_module
 from journal.contrib.vault import CannotRevealError, Sealed, ShreddedError, Vault
 from tests.conftest import ROOT
+from tests.support.platforms import needs_fork
 from tests.support.vaults import DATABASES, NEW_KEY, OLD_KEY, WRONG_KEY, empty_database, stored_keys
 
 ADDRESS = "ann@example.org"
@@ -139,6 +142,95 @@ def test_unreachable_database_is_noticed_only_by_a_call(tmp_path: Path) -> None:
 def test_check_refuses_a_database_without_a_vault(engine: sa.Engine) -> None:
     with pytest.raises(RuntimeError, match=r"install\(\)"):
         Vault(engine, [OLD_KEY]).check()
+
+
+def test_check_closes_its_connection_even_if_it_fails(vault: Vault, engine: sa.Engine) -> None:
+    used = []
+    sa.event.listen(engine, "checkout", lambda connection, *_: used.append(connection))
+
+    vault.check()
+    with pytest.raises(RuntimeError, match="no master key opens"):
+        Vault(engine, [WRONG_KEY]).check()
+
+    assert used
+    for connection in used:
+        with pytest.raises(engine.dialect.loaded_dbapi.Error, match="closed"):
+            connection.execute("SELECT 1")
+
+
+@pytest.mark.parametrize("name", ["", ":memory:", "file:keys?mode=memory&cache=shared"])
+def test_check_keeps_a_database_that_has_no_file(name: str) -> None:
+    engine = sa.create_engine("sqlite:///unused.db", creator=lambda: sqlite3.connect(name, uri=True))
+    vault = Vault(engine, [OLD_KEY])
+    vault.install()
+    vault.check()
+    vault.create("ann")
+
+    assert vault.reveal(vault.seal("ann", ADDRESS)) == ADDRESS
+    engine.dispose()
+
+
+def test_check_keeps_a_connection_that_the_pool_shares(tmp_path: Path) -> None:
+    engine = sa.create_engine(f"sqlite:///{tmp_path / 'keys.db'}", poolclass=sa.StaticPool)
+    vault = Vault(engine, [OLD_KEY])
+    vault.install()
+
+    with engine.connect() as db:
+        vault.check()
+        assert db.exec_driver_sql("SELECT 1").scalar() == 1
+    engine.dispose()
+
+
+@needs_fork
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_child_replaces_only_a_postgres_pool_and_leaves_the_parents_open(vault: Vault, engine: sa.Engine) -> None:
+    inherited = engine.pool
+    sealed = vault.seal("ann", ADDRESS)
+
+    def reveal_twice() -> None:
+        assert vault.reveal(sealed) == ADDRESS
+        pool = engine.pool
+        assert (pool is inherited) == (engine.name == "sqlite")
+        assert Vault(engine, [OLD_KEY]).reveal(sealed) == ADDRESS
+        assert engine.pool is pool
+
+    child = multiprocessing.get_context("fork").Process(target=reveal_twice)
+    child.start()
+    child.join()
+
+    assert child.exitcode == 0
+    assert vault.reveal(sealed) == ADDRESS
+    assert engine.pool is inherited
+
+
+@pytest.mark.parametrize("other", ["bob", "shredded"])
+def test_row_of_another_subject_is_refused(vault: Vault, engine: sa.Engine, other: str) -> None:
+    sealed = vault.seal("ann", ADDRESS)
+    vault.create("bob")
+    vault.create("shredded")
+    vault.shred("shredded")
+
+    @sa.event.listens_for(engine, "before_cursor_execute", retval=True)
+    def answer_another_query(connection: Any, cursor: Any, statement: str, parameters: Any, *_: Any) -> Any:
+        if statement.startswith("SELECT"):
+            return f"SELECT subject, key FROM vault_keys WHERE subject = '{other}'", ()
+        return statement, parameters
+
+    with pytest.raises(CannotRevealError, match="another row than that of subject 'ann'"):
+        vault.reveal(sealed)
+    for call in (lambda: vault.seal("ann", ADDRESS), lambda: vault.create("cy"), lambda: vault.shred("ann")):
+        with pytest.raises(RuntimeError, match="another row"):
+            call()
+
+
+def test_shred_that_is_rolled_back_raises_and_can_be_repeated(vault: Vault, engine: sa.Engine) -> None:
+    sa.event.listen(engine, "commit", lambda db: db.connection.rollback(), once=True)
+
+    with pytest.raises(RuntimeError, match="'ann' still has its key"):
+        vault.shred("ann")
+    vault.shred("ann")
+
+    assert stored_keys(engine)["ann"] is None
 
 
 def test_repeated_install_and_create_change_nothing(vault: Vault, engine: sa.Engine) -> None:
