@@ -21,6 +21,7 @@ SAME_IN_BOTH_APIS = (
     # The core decides these cases. Other files pass the same methods through the async API.
     "effects/test_keys.py",
     "effects/test_requests.py",
+    "log/test_plain_class.py",
     "log/test_snapshot_internals.py",
     "log/test_upcast.py",
     "maintenance/test_resolve_clear.py",
@@ -49,6 +50,7 @@ SAME_ON_BOTH_STORES = (
     "jobs/test_interleavings.py",
     "jobs/test_replay.py",
     "log/test_async_state.py",
+    "log/test_plain_class.py",
     "log/test_upcast.py",
     "recovery/test_recover.py",
     "test_arguments.py",

@@ -73,6 +73,7 @@ UNTAGGED = {
     'class Paid(Struct, tag="paid")': "@dataclass\nclass Paid",
 }
 SOLE = {', tag="placed"': "", "Placed | Paid": "Placed", SETTLE: "", "STATE = 650": "STATE = 750"}
+SIMILAR = {"class Paid": "class Quoted(Placed):\n    pass\nclass Paid", "events=Placed": "events=Placed | Quoted"}
 FIRST_TAG = {"Placed(Struct)": 'Placed(Struct, tag="placed")'} | option(f"upcast={{None: {converter()}}}")
 PREORDER_CLASS = """
 class Preordered(Struct, tag="preordered"):
@@ -210,6 +211,7 @@ HURRIED = [
         subject="discount",
     ),
     Change("Rename a field in an untagged union", REFUSED, REBATE, after=(UNTAGGED,), subject="discount"),
+    Change("Add a similar event type to a single plain class", REFUSED, SIMILAR, after=(SOLE,), subject="Placed"),
     Change("Rename a field of a sole untagged class", REFUSED, REBATE, after=(SOLE,), subject="discount"),
     Change(
         "Rename a sole untagged class and its field",

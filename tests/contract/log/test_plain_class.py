@@ -1,0 +1,236 @@
+"""Events that were stored without a name, while their class was the only type, keep that class in a union."""
+
+import asyncio
+import re
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from datetime import date
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Literal
+
+import pytest
+
+import journal
+from tests.support.cli import run
+from tests.support.migration import OtherVersion
+from tests.support.models import dataclass, pydantic_model, struct
+
+Open = Callable[..., journal.Journal]
+MODELS = [struct, dataclass, pydantic_model]
+NOTE = (str, "")
+
+Deposited = dataclass("Deposited", cents=int)
+Noted = dataclass("Deposited", cents=int, note=NOTE)
+Withdrawn = dataclass("Withdrawn", cents=int)
+
+
+def store(open_journal: Open, *events: Any) -> None:
+    """Store events in a release that declares only their class."""
+    with open_journal(events=type(events[0])) as j:
+        j.append_all(f"account-{j.head()}", [(str(number), event) for number, event in enumerate(events)])
+
+
+def printed_upcast(message: object) -> Any:
+    (code,) = re.findall(r"add upcast=(\{.*? old\})", str(message))
+    return eval(code)
+
+
+def refusal(open_journal: Open, outcome: str, **options: Any) -> TypeError:
+    with pytest.raises(TypeError, match=f"while Deposited was the only type, and would now be {outcome};") as raised:
+        open_journal(**options)
+    return raised.value
+
+
+def constant(value: Any) -> Any:
+    return Literal[value], value
+
+
+@pytest.mark.parametrize("model", MODELS)
+@pytest.mark.parametrize("added, outcome", [({"note": NOTE}, "read as Withdrawn"), ({}, "unreadable")])
+def test_misreading_is_refused_until_the_printed_upcast_is_added(
+    open_journal: Open, model: Any, added: dict[str, Any], outcome: str
+) -> None:
+    line = model("Line", day=date)
+    lines = [line(day=date(2026, 1, 2))]
+    fields = {"lines": list[line]}  # type: ignore[valid-type]  # The class is generated.
+    deposited, withdrawn = model("Deposited", **fields, **added), model("Withdrawn", **fields)
+    store(open_journal, model("Deposited", **fields)(lines=lines))
+
+    refusal(open_journal, outcome, events=deposited | withdrawn)
+    error = refusal(open_journal, outcome, events=deposited | withdrawn)  # The first refusal has recorded nothing.
+
+    j = open_journal(events=deposited | withdrawn, upcast=printed_upcast(error))
+    j.append("ann", withdrawn(lines=lines), op_id="1")
+    assert [each.data for each in j.read()] == [deposited(lines=lines), withdrawn(lines=lines)]
+
+
+@pytest.mark.parametrize(
+    "deposited, other, outcome",
+    [
+        (struct("Deposited", tag="in", cents=int), struct("Withdrawn", tag="out", cents=int), "unreadable"),
+        (struct("Deposited", tag="in", cents=int), Withdrawn, "read as Withdrawn"),
+        (
+            pydantic_model("Deposited", kind=constant("in"), cents=int),
+            pydantic_model("Withdrawn", kind=constant("out"), cents=int),
+            "unreadable",
+        ),
+    ],
+)
+def test_class_is_followed_through_a_release_in_between(
+    open_journal: Open, deposited: Any, other: Any, outcome: str
+) -> None:
+    store(open_journal, Deposited(cents=5))
+    open_journal(events=deposited).close()
+
+    error = refusal(open_journal, outcome, events=deposited | other)
+
+    j = open_journal(events=deposited | other, upcast=printed_upcast(error))
+    j.append("ann", other(cents=7), op_id="1")
+    assert [each.data for each in j.read()] == [deposited(cents=5), other(cents=7)]
+
+
+@pytest.mark.parametrize("name", ["Credited", "Deposited"])
+def test_class_with_a_new_name_or_required_field_is_followed_through_its_upcast(open_journal: Open, name: str) -> None:
+    store(open_journal, Deposited(cents=5))
+    changed = dataclass(name, cents=int, currency=str)
+    upcast = {"Deposited": lambda old: {"currency": "EUR", **old, "$type": name}}
+
+    error = refusal(open_journal, "read as Withdrawn", events=changed | Withdrawn, upcast=upcast)
+
+    j = open_journal(events=changed | Withdrawn, upcast=upcast | printed_upcast(error))
+    assert [each.data for each in j.read()] == [changed(cents=5, currency="EUR")]
+
+
+def test_event_with_a_field_called_type_needs_an_upcast_for_its_value(open_journal: Open) -> None:
+    store(open_journal, dataclass("Deposited", type=str)(type="cash"))
+    deposited, withdrawn = dataclass("Deposited", type=str, note=NOTE), dataclass("Withdrawn", type=str)
+    unused = {None: lambda old: deposited(**old)}
+
+    error = refusal(open_journal, "read as Withdrawn", events=deposited | withdrawn, upcast=unused)
+
+    j = open_journal(events=deposited | withdrawn, upcast=printed_upcast(error))
+    j.append("ann", withdrawn(type="cash"), op_id="1")
+    assert [each.data for each in j.read()] == [deposited(type="cash"), withdrawn(type="cash")]
+
+
+def test_error_chooses_no_class_if_two_may_have_stored_the_event(open_journal: Open) -> None:
+    store(open_journal, Deposited(cents=5))
+    store(open_journal, Withdrawn(cents=5))
+
+    with pytest.raises(TypeError, match=r"Deposited or Withdrawn .* return the right class for each event"):
+        open_journal(events=Deposited | Withdrawn)
+
+
+def test_error_prints_no_upcast_that_would_also_convert_a_dict(open_journal: Open) -> None:
+    store(open_journal, Deposited(cents=5))
+
+    with pytest.raises(TypeError, match="read as dict; return the right class for each event"):
+        open_journal(events=Deposited | dict)
+
+
+def test_upcast_may_choose_another_class(open_journal: Open) -> None:
+    store(open_journal, Deposited(cents=-5))
+
+    j = open_journal(events=Noted | Withdrawn, upcast={None: lambda old: Withdrawn(cents=-old["cents"])})
+
+    assert [each.data for each in j.read()] == [Withdrawn(cents=5)]
+
+
+def test_one_start_with_warn_overrules_the_refusal(open_journal: Open, caplog: pytest.LogCaptureFixture) -> None:
+    store(open_journal, Deposited(cents=5))
+
+    open_journal(events=Noted | Withdrawn, check_types="warn").close()
+
+    assert "read as Withdrawn" in caplog.text
+    open_journal(events=Noted | Withdrawn)
+
+
+def test_class_that_has_stored_no_event_is_not_refused(open_journal: Open) -> None:
+    open_journal(events=Deposited).close()
+    fee = dataclass("Fee", cents=int, reason=str)
+    with open_journal() as j:
+        j.append_all("other", [("1", "text"), ("2", {"cents": 5, "reason": "late"})])
+
+    open_journal(events=Noted | Withdrawn | fee)
+
+
+def test_search_continues_after_compacted_events(open_journal: Open) -> None:
+    with open_journal(events=Deposited) as j:
+        j.compact("ann", j.append("ann", Deposited(cents=5), op_id="1").position)
+        j.append("bob", Deposited(cents=5), op_id="1")
+
+    refusal(open_journal, "read as Withdrawn", events=Noted | Withdrawn)
+
+
+def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._core.shapes.review._SEARCH_PAGES_MAX", 1)
+    store(open_journal, *[Deposited(cents=5)] * 300)
+
+    open_journal(events=Deposited | dataclass("Closed", reason=str))
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git history")
+def test_app_and_check_refuse_a_journal_of_rc1(
+    rc1: OtherVersion, new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    location = new_journal_location()
+    rc1.run("import dataclasses; Deposited = dataclasses.make_dataclass('Deposited', [('cents', int)])")
+    deposit = f"with journal.open({location!r}, events=Deposited) as j: j.append('ann', Deposited(5), op_id='%s')"
+    rc1.run(deposit % "before")
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+
+    def check(**options: Any) -> Any:
+        with closing(journal.App(location, events=Noted | Withdrawn, **options)) as app:
+            monkeypatch.setitem(sys.modules, "accounts", SimpleNamespace(app=app))
+            return run("check", "accounts:app")
+
+    with closing(journal.App(location, events=Noted | Withdrawn)) as app:
+        assert [finding.kind for finding in app.check(events=False)] == ["misread"]
+        with pytest.raises(TypeError, match="read as Withdrawn"):
+            app.recover()
+        with pytest.raises(TypeError, match="read as Withdrawn"):
+            asyncio.run(app.recover_async())
+    failed = check()
+    assert failed.exit_code == 1
+
+    upcast = printed_upcast(failed.stdout)
+    assert check(upcast=upcast).exit_code == 0
+    with closing(journal.App(location, events=Noted | Withdrawn, upcast=upcast)) as app:
+        app.recover()
+        rc1.run(deposit % "after")
+        assert [each.data for each in app.journal.read()] == [Noted(cents=5)] * 2
+
+
+# The class that the old deposits should have, and the type that is added.
+CORRECT: dict[str, Callable[[Any], tuple[Any, Any]]] = {
+    "other fields": lambda model: (model("Deposited", cents=int), model("Closed", reason=str)),
+    "no fields": lambda model: (model("Deposited", cents=int, note=NOTE), model("Closed")),
+    "only defaults": lambda model: (model("Deposited", cents=int, note=NOTE), model("Closed", reason=NOTE)),
+    "more required": lambda model: (model("Deposited", cents=int, note=NOTE), model("Sent", cents=int, to=str)),
+    "more optional": lambda model: (model("Deposited", cents=int), model("Sent", cents=int, note=NOTE)),
+    "other field type": lambda model: (model("Deposited", cents=int, note=NOTE), model("Quoted", cents=list[int])),
+    "wider field type": lambda model: (model("Deposited", cents=int | None), model("Closed", reason=str)),
+    "tagged addition": lambda model: (model("Deposited", cents=int), struct("Sent", tag=True, cents=int)),
+    "discriminators": lambda model: (
+        model("Deposited", kind=constant("in"), cents=int),
+        model("Closed", kind=constant("closed"), reason=str),
+    ),
+    "scalar": lambda model: (model("Deposited", cents=int, note=NOTE), str),
+    "renamed": lambda model: (model("Credited", cents=int), model("Closed", reason=str)),
+    "two versions": lambda model: (model("DepositedV1", cents=int), model("DepositedV2", cents=int, note=NOTE)),
+    "name reused": lambda model: (model("DepositedV1", cents=int), model("Deposited", cents=int, currency=str)),
+}
+
+
+@pytest.mark.parametrize("model", MODELS)
+@pytest.mark.parametrize("change", CORRECT)
+def test_correct_release_starts_and_reads_the_old_events(tmp_path: Path, model: Any, change: str) -> None:
+    store(partial(journal.open, tmp_path), model("Deposited", cents=int)(cents=5))
+    deposited, added = CORRECT[change](model)
+
+    with journal.open(tmp_path, events=deposited | added) as j:
+        assert [each.data for each in j.read()] == [deposited(cents=5)]
