@@ -8,6 +8,7 @@ import pytest
 from msgspec import Struct
 
 from journal import Journal, Refused, Tag, Transaction
+from tests.support.threads import BackgroundCall
 
 
 class Registered(Struct, tag=True):
@@ -113,3 +114,57 @@ OTHER_SERVICES = {
         {"events": Packed | Shipped, "tags": [Tag("recipient", Packed, lambda event: event.name)]}, Packed
     ),
 }
+
+
+@dataclass
+class Joined:
+    name: str
+
+
+class Kinded(Struct, tag="Registered", tag_field="kind"):
+    name: str
+
+
+def _tagging(events: Any, event: Callable[[str], Any], covered: Any) -> Release:
+    tag = Tag("username", covered, lambda data: data["name"] if isinstance(data, dict) else data.name)
+    return Release({"events": events, "tags": [tag]}, event)
+
+
+CASE_SENSITIVE = {
+    "tagged struct": _tagging(EVENTS, Registered, EVENTS),
+    "plain class in a union": _tagging(Joined | Packed, Joined, Joined),
+    "sole plain class": _tagging(Joined, Joined, Joined),
+    "name in another field": _tagging(Kinded, Kinded, Kinded),
+    "tagged dict": _tagging(dict[str, Any], registered_as_json, dict),
+}
+"""Releases that tag "Bob" as it is."""
+
+
+def lowercasing(key: str | None) -> dict[str, Any]:
+    """Return the options of a release that lowercases the names of the events with a stored name."""
+    return SERVICE | {"upcast": {key: lambda old: Registered(old["name"].lower())}}
+
+
+class Dispatched(Struct, tag=True):
+    """The successor of `Shipped`."""
+
+    name: int
+
+
+BEFORE_RENAME = SERVICE | {"events": EVENTS | Shipped}
+AFTER_RENAME = SERVICE | {
+    "events": EVENTS | Dispatched,
+    "upcast": UPCAST | {"Shipped": lambda old: Dispatched(old["name"])},
+}
+ALL_RELEASES = RELEASES | OTHER_SERVICES | CASE_SENSITIVE | {"before the rename": Release(BEFORE_RENAME, Registered)}
+
+rivals: list[Callable[[], object]] = []
+runs: list[str] = []
+
+
+def register_slowly(tx: Transaction, user: str, name: str) -> None:
+    """Let the `rivals` write after the command has found that the name is free. Add the name to `runs`."""
+    runs.append(name)
+    register(tx, user, name)
+    while rivals:
+        BackgroundCall(rivals.pop(0)).result()

@@ -3,25 +3,32 @@
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import count
 from typing import Any
 
 import pytest
 
 import journal
-from journal import Journal, Refused, Transaction
-from journal.errors import InvalidOperationError
+from journal import Journal, Refused
+from journal._core.log import append, checks
+from journal.errors import InvalidOperationError, JournalBusyError
 from tests.support.migration import ROOT, OtherVersion
 from tests.support.races import Races
-from tests.support.threads import BackgroundCall
 from tests.support.usernames import (
+    AFTER_RENAME,
     OTHER_SERVICES,
     RELEASES,
     SERVICE,
     WRITE_METHODS,
+    Registered,
     Reserved,
     by_name,
     check_taken,
+    lowercasing,
     register,
+    register_slowly,
+    rivals,
+    runs,
     write,
 )
 
@@ -38,7 +45,7 @@ class Other:
         self._location = str(path)
 
     def open(self, release: str) -> None:
-        self._process.run(f"release = (RELEASES | OTHER_SERVICES)[{release!r}]")
+        self._process.run(f"release = ALL_RELEASES[{release!r}]")
         self._process.run(f"j = stack.enter_context(journal.open({self._location!r}, **release.options))")
 
     def store(self, name: str, method: str = "append", stream: str | None = None) -> None:
@@ -102,16 +109,6 @@ def test_name_that_a_live_release_stores_in_any_way_is_taken(open_journal: Open,
     assert list(j.verify(deep=True)) == []
 
 
-rivals: list[Callable[[], object]] = []
-
-
-def register_slowly(tx: Transaction, user: str, name: str) -> None:
-    """Let the `rivals` write after the command has found that the name is free."""
-    register(tx, user, name)
-    while rivals:
-        BackgroundCall(rivals.pop(0)).result()
-
-
 @pytest.mark.slow
 @for_each_release
 @pytest.mark.parametrize("tag_at_commit", ["as it was left", "built again"])
@@ -172,3 +169,79 @@ def test_old_release_raises_for_a_name_that_a_class_unknown_to_it_has_taken(open
     assert list(old.read(narrow_tag("bob"))) == []
     with pytest.raises(InvalidOperationError, match="Reserved"):
         list(old.read(narrow_tag("ann")))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "release, key",
+    [
+        ("tagged struct", "Registered"),
+        ("plain class in a union", "Joined"),
+        ("sole plain class", None),
+        ("name in another field", None),
+        ("tagged dict", "Registered"),
+    ],
+)
+def test_name_that_only_the_new_release_converts_is_taken(
+    open_journal: Open, other: Other, release: str, key: str | None
+) -> None:
+    other.open(release)
+    j = open_journal(**lowercasing(key))
+    assert list(j.read(by_name("ann"))) == []
+
+    for method in WRITE_METHODS:
+        other.store(method.upper(), method)
+        check_taken(j, method)
+
+
+@pytest.mark.slow
+def test_unrelated_upcast_makes_no_command_run_again(open_journal: Open, other: Other) -> None:
+    other.open("before the rename")
+    other.register("Ann")
+    j = open_journal(**AFTER_RENAME)
+    rivals[:] = [partial(other.store, method, method) for method in WRITE_METHODS]
+    runs.clear()
+
+    j.execute(register_slowly, "2", "Bob", key="2")
+
+    assert runs == ["Bob"]
+    for name in ("ann", *WRITE_METHODS):
+        check_taken(j, name)
+
+
+def read_before_writes(monkeypatch: pytest.MonkeyPatch, other: Other, times: int) -> None:
+    """Let the service read its tag just before the next attempts to append, as on a slow network."""
+    attempts = count()
+
+    def delayed(*arguments: Any) -> Any:
+        if (attempt := next(attempts)) < times:
+            other.register(f"rival-{attempt}")
+        return checks.tagged(*arguments)
+
+    other.open("same release")
+    monkeypatch.setattr(append, "tagged", delayed)
+
+
+@pytest.mark.slow
+def test_writer_without_a_tag_raises_busy_error_if_readers_keep_building_it(
+    open_journal: Open, other: Other, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = open_journal(**RELEASES["no tag"].options, wait_timeout=0)
+    read_before_writes(monkeypatch, other, times=50)
+
+    for method in WRITE_METHODS:
+        with pytest.raises(JournalBusyError, match=r"tag 'username'.*pass the same tags="):
+            write(script, method, "script", Registered("Ann"))
+
+    assert list(script.read("script")) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait_timeout, builds", [(0, 1), (120, 4)])
+def test_writer_without_a_tag_appends_if_the_builds_end_in_time(
+    open_journal: Open, other: Other, monkeypatch: pytest.MonkeyPatch, wait_timeout: int, builds: int
+) -> None:
+    script = open_journal(**RELEASES["no tag"].options, wait_timeout=wait_timeout)
+    read_before_writes(monkeypatch, other, times=builds)
+
+    assert script.append("script", Registered("Ann"), op_id="1").sequence == 1

@@ -6,9 +6,22 @@ import msgspec
 import pytest
 
 import journal
+from journal._core.log import append, checks
+from journal.errors import JournalBusyError
 from tests.support.outbox import call_function
 from tests.support.postgres import connect
-from tests.support.usernames import RELEASES, SERVICE, Registered, SignedUp, check_taken, register
+from tests.support.threads import BackgroundCall
+from tests.support.usernames import (
+    CASE_SENSITIVE,
+    RELEASES,
+    SERVICE,
+    Registered,
+    SignedUp,
+    by_name,
+    check_taken,
+    lowercasing,
+    register,
+)
 
 pytestmark = pytest.mark.postgres
 
@@ -39,3 +52,51 @@ def test_enqueued_name_is_taken_once_it_is_drained(
 
         check_taken(j, "ann")
         assert list(j.verify(deep=True)) == []
+
+
+def test_name_that_only_the_new_release_converts_is_taken_if_the_old_one_drains_it(empty_postgres_journal: str) -> None:
+    url = empty_postgres_journal
+    with (
+        journal.open(url, **CASE_SENSITIVE["tagged struct"].options) as old,
+        journal.open(url, **lowercasing("Registered")) as j,
+    ):
+        j.execute(register, "2", "bob", key="2")
+        enqueue_in_sql(url, Registered("Ann"))
+
+        assert old.drain() == 1
+
+        check_taken(j, "ann")
+
+
+def test_entry_keeps_waiting_if_a_process_without_the_tag_times_out(
+    empty_postgres_journal: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = empty_postgres_journal
+    names = ["bob"] * 10
+
+    def after_a_read(*arguments: Any) -> Any:
+        BackgroundCall(lambda: list(j.read(by_name(names.pop())))).result()
+        return checks.tagged(*arguments)
+
+    with journal.open(url, wait_timeout=0) as script, journal.open(url, **SERVICE) as j:
+        enqueue_in_sql(url, Registered("Ann"))
+        monkeypatch.setattr(append, "tagged", after_a_read)
+
+        with pytest.raises(JournalBusyError, match="tags="):
+            script.drain()
+
+        assert j.drain() == 1
+
+
+def test_event_with_too_many_values_is_refused_and_blocks_no_other(empty_postgres_journal: str) -> None:
+    url = empty_postgres_journal
+    by_word = journal.Tag("word", Registered, lambda event: event.name.split())
+    with journal.open(url, events=Registered, tags=[by_word]) as j:
+        with connect(url) as connection:
+            j.enqueue(connection, "users", Registered(" ".join(map(str, range(50_003)))), op_id="large")
+            j.enqueue(connection, "users", Registered("7"), op_id="small")
+
+        assert j.drain() == 1
+
+        assert [event.op_id for event in j.read(by_word("7"))] == ["small"]
+        assert [entry.op_id for entry in j.outbox()] == ["large"]

@@ -1,13 +1,25 @@
-"""A tag covers the events that version 0.7 has stored."""
+"""A tag covers the events that version 0.7 has stored, and can be shared with version 1.0.0rc1."""
 
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
 import journal
-from tests.support import cli
+from tests.support import cli, usernames
 from tests.support.migration import OtherVersion
-from tests.support.usernames import SERVICE, check_taken, register
+from tests.support.usernames import (
+    AFTER_RENAME,
+    BEFORE_RENAME,
+    CASE_SENSITIVE,
+    SERVICE,
+    Registered,
+    by_name,
+    check_taken,
+    lowercasing,
+    name_of,
+    register,
+)
 
 pytestmark = pytest.mark.needs("git history")
 
@@ -66,3 +78,77 @@ def test_names_from_before_the_migration_are_taken(
         j.drain()
         for name in names:
             check_taken(j, name)
+
+
+def open_in_rc1(rc1: OtherVersion, location: str, options: str) -> None:
+    """Open the journal as `j`, with an expression for the options that can use the current module `usernames`."""
+    rc1.run(Path(usernames.__file__).read_text(encoding="utf-8"))
+    rc1.run(f"j = journal.open({location!r}, **{options})")
+
+
+def test_rc1_shares_and_verifies_a_tag_that_lists_its_upcasts(
+    rc1: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = new_journal_location()
+    with journal.open(location, **SERVICE) as j:
+        j.execute(register, "1", "Ann", key="1")
+        open_in_rc1(rc1, location, "SERVICE")
+        rc1.run("check_taken(j, 'ann'); j.execute(register, '2', 'Bob', key='2')")
+        check_taken(j, "bob")
+        assert rc1.evaluate("list(map(str, j.verify(deep=True)))") == []
+
+        for number, release in enumerate(usernames.RELEASES):
+            rc1.run(f"j.close(); release = RELEASES[{release!r}]; j = journal.open({location!r}, **release.options)")
+            rc1.run(f"j.append('users', release.event('Name{number}'), op_id='{number}')")
+            check_taken(j, f"name{number}")
+
+        assert list(j.verify(deep=True)) == []
+    rc1.check_imports()
+
+
+def test_writer_notices_the_upcast_of_a_tag_that_rc1_has_required(
+    rc1: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = new_journal_location()
+    with journal.open(location, **CASE_SENSITIVE["tagged struct"].options) as old:
+        open_in_rc1(rc1, location, "lowercasing('Registered')")
+        rc1.run("j.execute(register, '1', 'ann', key='1')")
+
+        old.append("users", Registered("Bob"), op_id="1")
+        rc1.run("check_taken(j, 'bob')")
+        old.append("users", Registered("Eve"), op_id="2")
+
+    with journal.open(location, **lowercasing("Registered")) as j:
+        check_taken(j, "eve")
+
+
+@pytest.mark.parametrize("rc1_is_newer", [False, True])
+def test_unrelated_upcast_makes_rc1_build_nothing_again(
+    rc1: OtherVersion, new_journal_location: Callable[[], str], rc1_is_newer: bool
+) -> None:
+    location = new_journal_location()
+    open_in_rc1(rc1, location, "AFTER_RENAME" if rc1_is_newer else "BEFORE_RENAME")
+    rc1.run("j.execute(register, '1', 'Ann', key='1')")
+    commits = rc1.evaluate("j.stats().commits")
+
+    with journal.open(location, **(BEFORE_RENAME if rc1_is_newer else AFTER_RENAME)) as j:
+        j.execute(register, "2", "Bob", key="2")
+
+    rc1.run("check_taken(j, 'bob')")
+    assert rc1.evaluate("j.stats().commits") == commits
+
+
+def test_value_that_rc1_hides_from_an_upcast_is_reported_and_found_under_a_new_name(
+    rc1: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = new_journal_location()
+    open_in_rc1(rc1, location, "CASE_SENSITIVE['tagged struct'].options")
+    renamed = journal.Tag("username-2", Registered, name_of)
+    with journal.open(location, **lowercasing("Registered") | {"tags": [by_name, renamed]}) as j:
+        assert list(j.read(by_name("bob"))) == list(j.read(renamed("bob"))) == []
+
+        rc1.run("j.append('users', Registered('Bob'), op_id='1')")
+
+        assert len(list(j.read(renamed("bob")))) == 1
+        (finding,) = j.verify(deep=True)
+        assert "tag 'username' lacks 1 event" in finding.problem

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -44,13 +44,27 @@ def require(declared: DeclaredTag, at: int, reader: Reader, _: object) -> Write:
 
 
 class Backfill(msgspec.Struct, frozen=True):
-    """The keys of a tag's rows for the events in a range of positions, and `Store.restored_at` before those were read."""
+    """The keys of a tag's rows for the events in a range of positions, and `Store.restored_at` before those were read.
+
+    Attributes:
+        earlier_keys: One key from each earlier part, if the rows were split.
+        is_partial: Whether another part follows, so that the mark must not advance yet.
+    """
 
     after: int
     through: int
     row_keys: list[bytes]
     restored_at: int
     left_out: tuple[str, ...]
+    earlier_keys: list[bytes] = []
+    is_partial: bool = False
+
+    def split(self, size: int) -> Iterator[Backfill]:
+        """Yield at least one part, with at most `size` rows in each."""
+        keys = sorted(self.row_keys)  # Every build then divides the rows of an event in the same way.
+        for start in range(0, len(keys) or 1, size):
+            end = start + size
+            yield replace(self, row_keys=keys[start:end], earlier_keys=keys[:start:size], is_partial=end < len(keys))
 
 
 def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader, _: object) -> Write:
@@ -59,8 +73,12 @@ def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader,
     continues_mark = backfill.after <= mark.through < backfill.through
     if not continues_mark:  # Another build was faster, or `reindex` dropped the rows.
         return Write()
-    left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))
-    mark = TagMarkRow(backfill.through, mark.since, left_out)
+    has_lost_part = backfill.earlier_keys and None in reader.get(backfill.earlier_keys)
+    if has_lost_part:  # If `reindex` drops rows of the first page, the mark does not show it.
+        return Write()
+    if not backfill.is_partial:
+        left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))
+        mark = TagMarkRow(backfill.through, mark.since, left_out)
     rows = [(key, b"") for key in backfill.row_keys]
     rows.append((declared.mark_key, encode(mark)))
     record = TagsRecord((declared.tag.name,), at, "complete" if mark.is_complete else "building")
