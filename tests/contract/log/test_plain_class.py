@@ -14,6 +14,7 @@ from typing import Any, Literal
 import pytest
 
 import journal
+from journal.errors import CorruptRecordError
 from tests.support.cli import run
 from tests.support.migration import OtherVersion
 from tests.support.models import dataclass, pydantic_model, struct
@@ -170,6 +171,16 @@ def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: 
     store(open_journal, *[Deposited(cents=5)] * 300)
 
     open_journal(events=Deposited | dataclass("Closed", reason=str))
+
+
+def test_release_starts_if_the_search_meets_a_damaged_event(tmp_path: Path) -> None:
+    store(partial(journal.open, tmp_path), Noted(cents=5, note="for the rent"))
+    store(partial(journal.open, tmp_path), Noted(cents=7))
+    file = tmp_path / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(b"for the rent", b"for the tent"))
+
+    with journal.open(tmp_path, events=Noted | Withdrawn) as j, pytest.raises(CorruptRecordError):
+        list(j.read())
 
 
 @pytest.mark.slow
