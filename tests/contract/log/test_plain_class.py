@@ -173,12 +173,14 @@ def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: 
     open_journal(events=Deposited | dataclass("Closed", reason=str))
 
 
-def test_release_starts_if_the_search_meets_a_damaged_event(tmp_path: Path) -> None:
+def test_damaged_event_ends_the_search_but_not_the_other_checks(tmp_path: Path) -> None:
     store(partial(journal.open, tmp_path), Noted(cents=5, note="for the rent"))
     store(partial(journal.open, tmp_path), Noted(cents=7))
     file = tmp_path / "data.mdb"
     file.write_bytes(file.read_bytes().replace(b"for the rent", b"for the tent"))
 
+    with pytest.raises(TypeError, match="memo"):
+        journal.open(tmp_path, events=dataclass("Deposited", cents=int, memo=NOTE) | Withdrawn)
     with journal.open(tmp_path, events=Noted | Withdrawn) as j, pytest.raises(CorruptRecordError):
         list(j.read())
 

@@ -138,6 +138,21 @@ def test_unrelated_upcast_makes_rc1_build_nothing_again(
     assert rc1.evaluate("j.stats().commits") == commits
 
 
+def test_class_that_both_releases_tag_makes_rc1_build_nothing_again(
+    rc1: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = new_journal_location()
+    open_in_rc1(rc1, location, "SERVICE")
+    rc1.run("j.execute(register, '1', 'Ann', key='1')")
+    commits = rc1.evaluate("j.stats().commits")
+
+    with journal.open(location, **usernames.RELEASES["tag with fewer classes"].options) as j:
+        j.append("users", Registered("Bob"), op_id="1")
+
+    rc1.run("check_taken(j, 'bob')")
+    assert rc1.evaluate("j.stats().commits") == commits
+
+
 def test_value_that_rc1_hides_from_an_upcast_is_reported_and_found_under_a_new_name(
     rc1: OtherVersion, new_journal_location: Callable[[], str]
 ) -> None:
