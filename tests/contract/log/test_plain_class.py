@@ -42,6 +42,7 @@ def printed_upcast(message: object) -> Any:
 def refusal(open_journal: Open, outcome: str, **options: Any) -> TypeError:
     with pytest.raises(TypeError, match=f"while Deposited was the only type, and would now be {outcome};") as raised:
         open_journal(**options)
+    assert f"if those events are meant to be {outcome}" in str(raised.value)
     return raised.value
 
 
