@@ -66,6 +66,9 @@ class FakeSource:
     def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
+    def log_dropped(self, effect: FakeEffect) -> Steps[None]:
+        yield from ()
+
     def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
         return done(None)
 

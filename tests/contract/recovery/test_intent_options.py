@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -198,3 +199,31 @@ def test_permanent_failure_of_another_consumer_is_logged_as_shared(open_journal:
     consume(j, "second", Shop().intents, position)
 
     assert log.only("effect_shared").values["consumer"] == "second"
+
+
+@pytest.mark.parametrize("is_lazy", [False, True])
+def test_key_that_an_event_repeats_with_another_run_is_logged_once(open_journal: Open, is_lazy: bool) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    shipped: list[str] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("ship"), partial(shipped.append, item)) for item in ("book", "lamp")]
+
+    for op_id in ("1", "2"):
+        order(j, op_id)
+        j.recover(intents=lazily(intents) if is_lazy else intents)
+
+    assert shipped == ["book", "book"]
+    assert "an earlier intent of the event has its key" in log.only("effect_shared").values["reason"]
+
+
+def test_key_that_an_event_repeats_with_the_same_run_or_request_is_not_logged(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    order(j, "1")
+    same_run = [Intent("mail", "sent".upper), Intent("mail", "sent".upper)]
+    same_request = [Intent("sms", lambda: "first", request="ann"), Intent("sms", lambda: "second", request="ann")]
+
+    settled = j.recover(intents=lambda _: same_run + same_request)
+
+    assert settled.ran == 2
+    assert not log.named("effect_shared")
