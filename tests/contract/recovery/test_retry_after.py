@@ -1,0 +1,114 @@
+"""`RetryAfter` from an intent, in `recover` and `consume`."""
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Journal, Retry, RetryAfter
+from journal.admin import Admin
+from tests.support.receipts import wait_until_stuck
+from tests.support.stubs import START, Boom, raising
+from tests.support.threads import BackgroundCall
+
+Open = Callable[..., Journal]
+
+
+class Mailer:
+    """Refuses the first request, and accepts the later ones."""
+
+    def __init__(self, delay: float, *, idempotent: bool = False) -> None:
+        self.delay = delay
+        self.idempotent = idempotent
+        self.called_at: list[float] = []
+
+    def send(self) -> None:
+        self.called_at.append(time.monotonic())
+        if len(self.called_at) == 1:
+            raise RetryAfter(self.delay)
+
+    def intents(self, event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), self.send, idempotent=self.idempotent)]
+
+    def consume(self, j: Journal) -> None:
+        retry = Retry(attempts=1, initial=0.01, maximum=0.01)
+        BackgroundCall(lambda: j.consume("receipts", intents=self.intents, start="beginning", retry=retry))
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+def test_recover_reports_the_end_of_the_delay(open_journal: Open, idempotent: bool) -> None:
+    j = open_journal(clock=lambda: START)
+    j.append("orders", 1, op_id="1")
+
+    stop = j.recover(intents=Mailer(30, idempotent=idempotent).intents).stopped
+
+    assert stop is not None
+    assert (stop.reason, stop.retry_at) == ("failed", START + 30 * 10**9)
+
+
+def test_named_recover_stops_even_if_the_delay_fits_max_sleep(open_journal: Open) -> None:
+    j = open_journal(clock=lambda: START)
+    j.append("orders", 1, op_id="1")
+    mailer = Mailer(1)
+
+    stop = j.recover("receipts", intents=mailer.intents, max_sleep=90).stopped
+
+    assert stop is not None
+    assert (stop.retry_at, len(mailer.called_at)) == (START + 10**9, 1)
+
+
+def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
+    j = open_journal(clock=lambda: START)
+    j.append("orders", 1, op_id="1")
+
+    def find(_signal: Any) -> None:
+        raise RetryAfter(30)
+
+    intent = Intent("mail", raising(Boom()), reconcile=find)
+    j.recover(intents=lambda _: [intent])
+
+    stop = j.recover(intents=lambda _: [intent]).stopped
+
+    assert stop is not None
+    assert (stop.reason, stop.retry_at) == ("unresolved", START + 30 * 10**9)
+
+
+def test_consumer_waits_for_the_delay_and_then_continues(open_journal: Open) -> None:
+    j = open_journal(clock=lambda: START)
+    mailer = Mailer(1)
+
+    mailer.consume(j)
+    j.wait_for_cursor("receipts", j.append("orders", 1, op_id="1").position)
+
+    first, second = mailer.called_at
+    assert second - first >= 1
+
+
+def test_operator_ends_the_delay(open_journal: Open) -> None:
+    j = open_journal()
+    position = j.append("orders", 1, op_id="1").position
+    mailer = Mailer(3600)
+    mailer.consume(j)
+    j.wait_for_cursor("receipts", 0)
+    plain = Journal(j._handle)  # `j` may be an adapter of the async API.
+    wait_until_stuck(plain, "failed")
+
+    assert Admin(plain).retry_consumer("receipts", actor="eve", reason="the quota was raised")
+
+    j.wait_for_cursor("receipts", position)
+    assert len(mailer.called_at) == 2
+
+
+@pytest.mark.postgres
+def test_standby_does_not_take_over_from_a_stuck_consumer_during_the_delay(postgres_url: str) -> None:
+    mailer = Mailer(1)
+    with journal.open(postgres_url, clock=lambda: START) as j, journal.open(postgres_url, clock=lambda: START) as other:
+        mailer.consume(j)
+        mailer.consume(other)
+
+        j.wait_for_cursor("receipts", j.append("orders", 1, op_id="1").position)
+
+    first, second = mailer.called_at
+    assert second - first >= 1
