@@ -285,5 +285,6 @@ def test_new_name_runs_nothing_while_the_only_effect_has_no_outcome(mailer: Mail
         with pytest.raises(ValueError, match="pass start="):
             mailer.other.recover("mails", intents=mailer.intents)
 
-    mailer.j.recover(0, intents=lambda _: [Intent("old key", old_release, idempotent=False)])
+    settled = mailer.j.recover(0, intents=lambda _: [Intent("old key", old_release, idempotent=False)])
+    assert settled.stopped is None
     assert (mailer.sent, mailer.j.cursors()) == ([], [])
