@@ -67,6 +67,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure() -> None:
     # Subprocesses must import this checkout even if another version is installed.
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))
+    os.environ.pop("JOURNAL_LOG", None)  # The tests' commands must not write to an operator's log.
     if os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free >= TMPFS_FREE_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", TMPFS)
     # A background shell job ignores SIGINT. Subprocesses would inherit that, and tests could not interrupt them.

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import journal
 from journal.admin import Admin, CursorStatus
@@ -62,6 +63,18 @@ class Receipts:
                 yield process.pid
             finally:
                 process.kill()
+
+    def recover(self, **options: Any) -> journal.Settled:
+        """Run a program that calls `recover` once and ends. The options are those of `journal.open`."""
+        with journal.open(self.location, events=str, **options) as j:
+            return j.recover(self.name, intents=self._intents)
+
+    def leave_uncertain(self, logger: Any) -> None:
+        """Stop `recover` at an uncertain mail, and log every record."""
+        with journal.open(self.location, logger=logger) as j:
+            j.append("orders", "slow", op_id="order-slow")
+        self.recover(logger=logger)  # The mail times out.
+        self.recover(logger=logger)  # It has no lookup.
 
     def abandon(self) -> None:
         """Leave a cursor whose consumer last ran a week ago, with one unread event."""

@@ -19,7 +19,7 @@ FAILING_JOBS_MAX: Final = 10_000
 def failure_groups(store: Store) -> list[FailureGroup]:
     """Return the groups of parked jobs, and then the others, each with the largest first. See `Admin.failures`."""
     groups: dict[str, list[JobRecord]] = {}
-    waiting = set(map(key_of, needing_attention(store)[1]))
+    waiting = set(map(key_of, needing_attention(store, now=0)[1]))  # These jobs do not depend on the time.
     failing = (
         row.record for row in scan_valid(store, FAILING, prefix_end(FAILING)) if key_of(row.record) not in waiting
     )

@@ -24,7 +24,9 @@ from journal.testing import ManualClock
 from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
 from tests.support.checkout import Checkout
+from tests.support.cli import json_logger, run
 from tests.support.incident import Outage
+from tests.support.receipts import Receipts
 from tests.support.shop import Shop
 
 pytestmark = pytest.mark.needs("chromium")
@@ -77,6 +79,30 @@ def test_mail_lost_in_a_crash_is_resent_and_arrives_once(page: Page, shop: Shop,
     events = map(json.loads, (tmp_path / "ui.log").read_text().splitlines())
     actions = [(each["action"], each["actor"], each["reason"]) for each in events if each["event"] == "operator_action"]
     assert actions == [("resend", "ana", "not in the mail log")]
+
+
+def test_logs_pass_the_audit_after_an_effect_is_resolved(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receipts = Receipts(tmp_path / "journal")
+    logger = json_logger(tmp_path / "service.log")
+    receipts.leave_uncertain(logger)
+    monkeypatch.setenv("JOURNAL_LOG", str(tmp_path / "operator.log"))
+    with journal_ui(tmp_path / "journal", "--allow-writes") as link:
+        page.goto(link)
+        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="mail").click()
+        page.get_by_label("It happened").check()
+        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Reason").fill("in the mail log")
+        page.get_by_role("button", name="Record outcome").click()
+        expect(page.locator("#heading .badge")).to_have_text("accepted")
+        receipts.recover(logger=logger)
+
+        logs = (tmp_path / "service.log", tmp_path / "operator.log")
+        audit = run("audit", "logs", receipts.location, *logs, "--complete")
+
+    assert audit.exit_code == 0, audit.output
+    assert receipts.done == ["mail slow", "ship slow"]
 
 
 def test_command_requires_its_token_and_does_not_leak_it(page: Page, app: App, tmp_path: Path) -> None:
@@ -332,6 +358,7 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         page.get_by_label("Select mail(invoice=7)").uncheck()
         expect(page.locator(".selected")).to_have_text("23 selected")
         page.get_by_label("They happened").check()
+        page.get_by_label("Result as JSON").fill("null")
         page.get_by_label("Result as JSON").fill("null")
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Resolve selected").click()

@@ -104,6 +104,23 @@ def test_abandoned_cursor_with_a_hostile_name_is_moved_and_deleted_on_a_phone(pa
         assert (Admin(j).status().cursors, recorded(j)) == ([], {})
 
 
+@pytest.mark.needs("chromium")
+def test_cursor_of_recover_offers_a_skip_and_promises_no_retry(page: Page, tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order(7, "ann")
+    with pytest.raises(journal.JournalError):
+        receipts.recover()
+    with journal.open(tmp_path) as j, stuck_consumer(page, j):
+        expect(page.locator("#process")).to_have_text("Any that calls recover()")
+        expect(page.get_by_label("Retry now")).to_have_count(0)
+        page.get_by_label("Skip the event").check()
+        submit(page, "Apply", "was skipped")
+        submit(page, "Run event", "The next call of recover() tries")
+        expect(page.locator("#skipped .badge")).to_have_text("pending")
+    receipts.recover()
+    assert receipts.done == [*SHIPPED]
+
+
 def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order("gone", "ann")
