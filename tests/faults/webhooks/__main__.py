@@ -1,0 +1,49 @@
+"""Run four processes that call `recover` with one name through kills and, on PostgreSQL, a lossless failover."""
+
+import argparse
+import contextlib
+import json
+import tempfile
+from pathlib import Path
+
+from tests.faults.webhooks.campaign import generate, replicated_server, run
+from tests.support.migration import extract_release
+from tests.support.postgres import cluster_root
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.webhooks", description=__doc__)
+    parser.add_argument("store", choices=["lmdb", "postgres"])
+    parser.add_argument("--input", type=Path, help="JSON Lines with the keys delivery, event and payload")
+    parser.add_argument("--beside-rc1", action="store_true", help="two processes run 1.0.0rc1, with a saved number")
+    parser.add_argument("--kills", type=int, default=40)
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    if options.input:
+        webhooks = [json.loads(line) for line in options.input.read_bytes().splitlines()]
+    else:
+        webhooks = generate(8 * options.kills)
+
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        old_source = extract_release("1.0.0rc1", directory / "rc1") if options.beside_rc1 else None
+        location = str(directory / "journal")
+        fail_over = None
+        if options.store == "postgres":
+            stack.enter_context(cluster_root())
+            location, fail_over = stack.enter_context(replicated_server())
+        counts = run(
+            directory,
+            location,
+            webhooks,
+            kills=options.kills,
+            fail_over=fail_over,
+            old_source=old_source,
+            seed=options.seed,
+        )
+    print(counts)
+    print("all checks hold")
+
+
+if __name__ == "__main__":
+    main()

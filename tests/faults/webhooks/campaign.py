@@ -1,0 +1,194 @@
+"""Sends webhooks to four processes in batches, with one fault in each batch, and checks the provider's ledger."""
+
+import contextlib
+import itertools
+import json
+import os
+import random
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import journal
+from tests.faults.postgres.audit import wait_for_row
+from tests.faults.postgres.network import Proxy
+from tests.faults.webhooks import service
+from tests.faults.webhooks.service import CURSOR, POLL_SECONDS, PROCESSES, Webhook, read_ledger, requests_of
+from tests.support.forks import Forks
+from tests.support.lines import read_lines
+from tests.support.migration import ROOT
+from tests.support.postgres import Cluster, sql
+
+KILLS = ("before-request", "after-request", "random", "after-append", "after-acknowledgement", "random")
+TIMEOUT_SECONDS = 120
+
+
+def generate(count: int) -> list[Webhook]:
+    """Return `count` webhooks, and a redelivery of every third one."""
+    webhooks = []
+    for number in range(count):
+        webhook = {"delivery": f"delivery-{number}", "event": "push", "payload": {"commits": [{}] * (number % 2)}}
+        webhooks.append(webhook)
+        if number % 3 == 0:
+            webhooks.append(webhook)
+    return webhooks
+
+
+def split(webhooks: list[Webhook], count: int) -> list[list[Webhook]]:
+    """Return batches that each start with a new delivery, so that each one reaches every crash point."""
+    first_lines: dict[str, int] = {}
+    for line, webhook in enumerate(webhooks):
+        first_lines.setdefault(webhook["delivery"], line)
+    lines = list(first_lines.values())
+    assert len(lines) >= count, "the input has fewer deliveries than there are faults"
+    starts = [lines[index * len(lines) // count] for index in range(count)]
+    return [webhooks[start:end] for start, end in itertools.pairwise([*starts, len(webhooks)])]
+
+
+@contextlib.contextmanager
+def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
+    """Provide a URL, and a function that crashes its server and promotes a synchronous standby."""
+    with contextlib.ExitStack() as stack:
+        primary = Cluster()
+        stack.callback(primary.stop)
+        primary.start(wal_keep_size="64MB")
+        standby = Cluster(standby_of=primary)
+        stack.callback(standby.stop)
+        standby.start(wal_receiver_status_interval=1)  # It becomes synchronous with its next report.
+        sql(primary.url, "ALTER SYSTEM SET synchronous_standby_names = '*'")
+        sql(primary.url, "SELECT pg_reload_conf()")
+        wait_for_row(primary.url, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+        proxy = stack.enter_context(contextlib.closing(Proxy(primary.port)))
+
+        def fail_over() -> None:
+            primary.stop()
+            standby.promote()
+            proxy.redirect(standby.port)
+
+        separator = "&" if "?" in proxy.url else "?"
+        yield f"{proxy.url}{separator}failover=lossless", fail_over
+
+
+class Campaign:
+    """The sender, and the supervisor of the processes. If `old` is given, it starts every second one."""
+
+    def __init__(self, directory: Path, location: str, new: Forks, old: Forks | None) -> None:
+        self._directory = directory
+        self._location = location
+        self._old = old
+        self._forks = [old if old and slot % 2 else new for slot in range(PROCESSES)]
+        self._sent = 0
+        self._requests: set[str] = set()
+        self.kills = 0
+        (directory / "ledger").touch()
+        self._pids = {slot: self._start(slot) for slot in range(PROCESSES)}
+
+    def kill_during(self, batch: list[Webhook], point: str, rng: random.Random) -> None:
+        kills_before = self.kills
+        if point == "random":
+            self._send(batch)
+            time.sleep(rng.uniform(0, 3 * POLL_SECONDS))
+            os.kill(self._pids[rng.randrange(PROCESSES)], signal.SIGKILL)
+        else:
+            (self._directory / point).touch()
+            self._send(batch)
+        self._supervise(lambda: self.kills > kills_before)
+        self._supervise(self._has_all_requests)
+
+    def fail_over_during(self, batch: list[Webhook], fail_over: Callable[[], None]) -> None:
+        """Fail over while one process has sent a request, and has not recorded its outcome."""
+        fault = self._directory / "await-failover"
+        fault.touch()
+        self._send(batch)
+        self._supervise(lambda: not fault.exists())
+        (self._directory / "failover-started").touch()
+        fail_over()
+        (self._directory / "failover-ended").touch()
+        self._supervise(self._has_all_requests)
+
+    def finish(self) -> None:
+        for _ in range(PROCESSES):
+            self._publish(None)
+        self._supervise(lambda: not self._pids)
+
+    def _start(self, slot: int) -> int:
+        forks = self._forks[slot]
+        return forks.start(str(self._directory), self._location, slot, forks is self._old)
+
+    def _send(self, batch: list[Webhook]) -> None:
+        for webhook in batch:
+            self._requests.update(requests_of(webhook))
+            self._publish(webhook)
+
+    def _publish(self, webhook: Webhook | None) -> None:
+        draft = self._directory / "draft"
+        draft.write_text(json.dumps(webhook))
+        draft.rename(self._directory / f"webhook-{self._sent}")
+        self._sent += 1
+
+    def _has_all_requests(self) -> bool:
+        return self._requests <= set(read_ledger(self._directory))
+
+    def _supervise(self, is_done: Callable[[], bool]) -> None:
+        """Replace each killed process until a condition holds."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not is_done():
+            assert time.monotonic() < deadline, f"stuck; missing: {self._requests - set(read_ledger(self._directory))}"
+            time.sleep(2 * POLL_SECONDS)
+            for slot, pid in list(self._pids.items()):
+                code = self._forks[slot].exit_code(pid)
+                if code == -signal.SIGKILL:
+                    self.kills += 1
+                    self._pids[slot] = self._start(slot)
+                elif code is not None:
+                    assert code == 0, "a process has failed"
+                    del self._pids[slot]
+
+
+def check(directory: Path, location: str, webhooks: list[Webhook], *, has_old_release: bool) -> None:
+    by_id = {webhook["delivery"]: webhook for webhook in webhooks}
+    with journal.open(location, readonly=True) as j:
+        events = list(j.read())
+        assert len(events) == len(by_id), "an event was repeated or lost"
+        assert {event.op_id: event.data for event in events} == by_id
+        expected = [request for event in events for request in requests_of(event.data)]
+        assert read_ledger(directory) == expected, "a request was repeated, lost or out of order"
+        assert list(j.verify(deep=True)) == []
+        if not has_old_release:  # A late `save_cursor` can lower the cursor.
+            assert j.cursor(CURSOR) >= events[-1].position
+
+
+def run(
+    directory: Path,
+    location: str,
+    webhooks: list[Webhook],
+    *,
+    kills: int,
+    fail_over: Callable[[], None] | None = None,
+    old_source: Path | None = None,
+    seed: int = 1,
+) -> dict[str, object]:
+    """Run a campaign, check it, and return its counts."""
+    rng = random.Random(seed)
+    batches = iter(split(webhooks, kills + 1 if fail_over else kills))
+    with contextlib.ExitStack() as stack:
+
+        def load(source: Path) -> Forks:
+            return stack.enter_context(contextlib.closing(Forks(source, service.__file__)))
+
+        campaign = Campaign(directory, location, load(ROOT), load(old_source) if old_source else None)
+        for number in range(kills):
+            if fail_over and number == kills // 2:
+                campaign.fail_over_during(next(batches), fail_over)
+            campaign.kill_during(next(batches), KILLS[number % len(KILLS)], rng)
+        campaign.finish()
+    check(directory, location, webhooks, has_old_release=old_source is not None)
+    return {
+        "webhooks": len(webhooks),
+        "kills": campaign.kills,
+        "requests": len(read_ledger(directory)),
+        "senders": dict(Counter(read_lines(directory / "senders"))),
+        "stops": dict(Counter(read_lines(directory / "stops"))),
+    }
