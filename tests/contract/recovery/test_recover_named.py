@@ -126,6 +126,49 @@ def test_retry_fails_once_it_has_ended_three_programs(path: Path, exits: int, re
         assert mailer.status().actions[-1].action == result
 
 
+def test_call_leaves_a_retry_to_the_call_that_is_running_it(path: Path) -> None:
+    with journal.open(path) as j:
+        mailer = Mailer(j)
+        mailer.admin.retry_consumer("mails", skipped=mailer.skip_order("ann"), **BY)
+
+        def intents(event: Committed) -> list[Intent]:
+            return [*mailer.intents(event), Intent("copy", partial(mailer.send, "archive"), idempotent=False)]
+
+        mailer.before["ann"] = partial(mailer.recover, intents=intents)
+        mailer.recover(intents=intents)
+
+        assert (mailer.sent, mailer.status().skipped) == (["ann", "archive"], ())
+
+
+def test_call_inside_its_own_effect_stops_there_and_is_not_stuck(path: Path, clock: Clock) -> None:
+    with journal.open(path, clock=clock) as j:
+        mailer = Mailer(j)
+        mailer.order("ann", "bob")
+        seen = []
+
+        def recover_again() -> None:
+            mailer.recover()
+            clock.advance(600 * 10**9)
+            seen.append((mailer.status().reason, mailer.status().is_stuck))
+
+        mailer.before["ann"] = recover_again
+        mailer.recover()
+
+        assert seen == [("in_flight", False)]
+        assert (mailer.sent, mailer.status().reason) == (["ann", "bob"], None)
+
+
+def test_next_call_continues_after_progress_has_raised(mailer: Mailer) -> None:
+    ann, _ = mailer.order("ann", "bob")
+
+    with pytest.raises(BrokenPipeError):
+        mailer.recover(progress=Stub(BrokenPipeError()))
+
+    assert (mailer.status().cursor, mailer.status().reason) == (ann, "error")
+    mailer.recover()
+    assert (mailer.sent, mailer.status().reason) == (["ann", "bob"], None)
+
+
 def test_move_during_a_call_restarts_it_from_there(mailer: Mailer) -> None:
     _, bob, cy = mailer.order("ann", "bob", "cy")
     mailer.before["ann"] = partial(mailer.admin.move_cursor, "mails", bob, force=True, **BY)
@@ -198,7 +241,7 @@ def test_changing_between_number_name_and_consume_repeats_and_skips_nothing(open
     assert script.sent == ["fay", "gus"]
 
 
-@pytest.mark.parametrize("history", ["cursor", "deleted cursor", "effect", "pruned effect"])
+@pytest.mark.parametrize("history", ["cursor", "deleted cursor", "delete_cursor", "effect", "pruned effect"])
 def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock: Clock, history: str) -> None:
     mailer.order("ann")
     if history == "cursor":
@@ -206,6 +249,9 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
     elif history == "deleted cursor":
         mailer.recover(start="end")
         mailer.admin.move_cursor("mails", None, **BY)
+    elif history == "delete_cursor":
+        mailer.recover(start="end")
+        mailer.j.delete_cursor("mails")
     else:
         mailer.recover(0, intents=lambda _: [Intent("old key", lambda: None, idempotent=False)])
     if history == "pruned effect":
@@ -242,7 +288,9 @@ def test_call_sleeps_only_through_grace_periods_that_fit(open_journal: Open, clo
 
 
 @pytest.mark.lmdb
-def test_restored_cursor_waits_for_the_confirmation(mailer: Mailer, open_journal: Open, tmp_path: Path) -> None:
+def test_restored_cursor_waits_for_the_confirmation(
+    mailer: Mailer, clock: Clock, open_journal: Open, tmp_path: Path
+) -> None:
     (ann,) = mailer.order("ann")
     mailer.recover()
     mailer.order("bob")
@@ -255,6 +303,8 @@ def test_restored_cursor_waits_for_the_confirmation(mailer: Mailer, open_journal
 
     assert settled.stopped is not None
     assert (settled, restored.sent) == (ann, [])
+    clock.advance(600 * 10**9)
+    assert (restored.status().reason, restored.status().is_stuck) == ("restored", False)
 
 
 def test_invalid_call_runs_and_saves_nothing(mailer: Mailer) -> None:

@@ -10,7 +10,7 @@ import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
 from journal.admin import Admin
 from tests.support.receipts import wait_until_stuck
-from tests.support.stubs import START, Boom, raising
+from tests.support.stubs import START, Boom, Stub, raising
 from tests.support.threads import BackgroundCall
 
 Open = Callable[..., Journal]
@@ -73,6 +73,19 @@ def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
 
     assert stop is not None
     assert (stop.reason, stop.retry_at) == ("unresolved", START + 30 * 10**9)
+
+
+def test_named_recover_does_not_sleep_for_the_delay_of_a_lookup(open_journal: Open) -> None:
+    j = open_journal(clock=lambda: START)
+    j.append("orders", 1, op_id="1")
+    find = Stub(RetryAfter(1))
+    intent = Intent("mail", raising(Boom()), reconcile=find)
+    j.recover("receipts", intents=lambda _: [intent])
+
+    stop = j.recover("receipts", intents=lambda _: [intent], max_sleep=2).stopped
+
+    assert stop is not None
+    assert (stop.retry_at, len(find.calls)) == (START + 10**9, 1)
 
 
 def test_consumer_waits_for_the_delay_and_then_continues(open_journal: Open) -> None:

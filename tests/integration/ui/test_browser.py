@@ -359,7 +359,6 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         expect(page.locator(".selected")).to_have_text("23 selected")
         page.get_by_label("They happened").check()
         page.get_by_label("Result as JSON").fill("null")
-        page.get_by_label("Result as JSON").fill("null")
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Resolve selected").click()
 
