@@ -31,6 +31,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
             it to another worker. Otherwise the room that was reserved for that call is freed.
         restored_at: As in `Write`. If a failover has lost commits, the ending is refused, and `rescue` releases the job.
         new_wait: The first record of the wait at which the execution has ended, if it is not stored yet.
+        is_unstarted: Whether the job counts as new again, because it has made no call and may not begin yet.
     """
 
     event: Transition
@@ -59,6 +60,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     has_used_reservations: bool = False
     restored_at: int | None = None
     new_wait: CallRecord | None = None
+    is_unstarted: bool = False
 
 
 _STORED_FIELDS: Final = (
@@ -163,6 +165,8 @@ def _record_wait(ending: Ending) -> Write:
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
     fields = {name: getattr(ending, name) for name in _STORED_FIELDS}
     fields["failures"] = job.failures if ending.failures is None else ending.failures
+    if ending.is_unstarted:  # As during its delay, `debounce` can replace it, and a cancellation needs no cleanup.
+        fields.update(is_new=True, cleans_up=False)
     if ending.event == "cancel" and job.cancellation:
         fields.update(reason=job.cancellation.reason, actor=job.cancellation.actor)
     return fields

@@ -143,6 +143,8 @@ def _poll(execution: Execution, last_head: int) -> Steps[int]:
     if not execution.is_dry:
         wanted = [topic for wait in waits.values() for topic in wait.topics]
         head, ready = yield Read(partial(_read_changes, execution, wanted, last_head), basis=set())
+        if Topic.CONFIRMATION in wanted and not (yield from execution.unconfirmed_restore()):
+            ready.add(Topic.CONFIRMATION.value)
     now, retried = execution.ctx.now(), set()
     for open_call, wait in waits.items():
         if wait.reason in ("limit", "paused"):  # The first in line tries again, and the next follows if that works.
