@@ -2,14 +2,17 @@
 
 import asyncio
 import contextlib
+import contextvars
 import itertools
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
+from journal._core.effects import lost_rows
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
 from journal._core.jobs.services import holds as hold_service
@@ -247,6 +250,28 @@ def test_hold_that_ends_just_before_the_job_is_parked_does_not_park_it(
 
     monkeypatch.setattr(execution_module.Execution, "park", end_hold_and_park)
     assert place(shop, "new") == ["completed"]
+
+
+@pytest.mark.parametrize("earlier_reads", range(9))
+def test_logged_call_that_is_made_while_a_job_reads_its_hold_does_not_leave_it_parked(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, earlier_reads: int
+) -> None:
+    provider = Provider(shop, is_async=False)
+    ship = provider.effect("ship", once_per=lambda order: order)
+    mail = provider.effect("mail")
+    provider.react(lambda op_id: [(ship if op_id == "ship" else mail, "7")])
+    lose(shop, lambda: place(shop, "ship"))
+    read_group = lost_rows.read_group
+    reads = itertools.count()
+
+    def ship_and_read(*args: Any, **options: Any) -> Any:
+        if next(reads) == earlier_reads:
+            with ThreadPoolExecutor() as pool:  # The call must not belong to the job.
+                pool.submit(contextvars.Context().run, ship, "7").result()
+        return read_group(*args, **options)
+
+    monkeypatch.setattr(lost_rows, "read_group", ship_and_read)
+    assert (place(shop, "new"), shop.sent) == (["completed"], ["ship 7", "mail 7"])
 
 
 def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -31,13 +31,23 @@ _UNSTABLE_ARGUMENT: Final = (
 )
 
 
+class _Checked(NamedTuple):
+    """The topics that a poll has found unchanged, and the head of the log before it read them."""
+
+    head: int
+    unchanged: frozenset[bytes]
+
+
+_NOTHING_CHECKED: Final = _Checked(-1, frozenset())
+
+
 def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
     """Return when `wait` may be over, or raise `Suspended`. Call `Replay.unblock` once it is over."""
     yield from offer_cancellation(execution, open_call)
     replay = execution.replay
     replay.block(open_call, wait)
     open_call.may_continue = False
-    head = -1
+    checked = _NOTHING_CHECKED
     if open_call.is_async:
         yield LetTasksRun()  # New tasks start their timers and threads, and cancelled ones stop them.
     while not open_call.may_continue:
@@ -49,7 +59,7 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
             yield from execution.recorder.record(call)
         elif replay.is_poller(open_call):
             yield Block(open_call, POLL_SECONDS)
-            head = yield from _poll(execution, head)
+            checked = yield from _poll(execution, checked)
         else:
             yield Block(open_call)
 
@@ -136,13 +146,16 @@ def _yields_for(execution: Execution, waits: list[Wait]) -> int:
     return min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
 
 
-def _poll(execution: Execution, last_head: int) -> Steps[int]:
-    """Wake the blocked calls whose waits may be over, and return the head of the log."""
+def _poll(execution: Execution, checked: _Checked) -> Steps[_Checked]:
+    """Wake the blocked calls whose waits may be over, and return what the next poll need not read again."""
     waits = execution.replay.blocked.copy()
-    head, ready = last_head, set()
+    ready: set[bytes] = set()
     if not execution.is_dry:
         wanted = [topic for wait in waits.values() for topic in wait.topics]
-        head, ready = yield Read(partial(_read_changes, execution, wanted, last_head), basis=set())
+        if not checked.unchanged.issuperset(wanted):  # A topic may have changed just before its call was blocked.
+            checked = _NOTHING_CHECKED
+        head, ready = yield Read(partial(_read_changes, execution, wanted, checked.head), basis=set())
+        checked = _Checked(head, frozenset(wanted) - ready)
         if Topic.CONFIRMATION in wanted and not (yield from execution.unconfirmed_restore()):
             ready.add(Topic.CONFIRMATION.value)
     now, retried = execution.ctx.now(), set()
@@ -157,7 +170,7 @@ def _poll(execution: Execution, last_head: int) -> Steps[int]:
         if is_over:
             open_call.may_continue = True
             open_call.wake()
-    return head
+    return checked
 
 
 def _read_changes(execution: Execution, wanted: list[bytes], last_head: int, reader: Reader) -> tuple[int, set[bytes]]:
