@@ -734,6 +734,68 @@ def test_as_new_releases_the_family_except_for_its_equal_calls(shop: Shop, provi
     assert shop.sent.count("ship 7") == 2
 
 
+def lose_shipment_before_mails(provider: Provider) -> None:
+    """Lose the reaction to the event `ship`. An event such as `mail+refund-1` calls the functions that it names."""
+    effects = {name: provider.effect(name) for name in ("ship", "mail", "refund")}
+    provider.react(lambda op_id: [(effects[name], op_id) for name in op_id.partition("-")[0].split("+")])
+    lose(provider.shop, lambda: place(provider.shop, "ship"))
+
+
+def test_as_new_for_a_mail_does_not_refund_a_shipped_order(shop: Shop, provider: Provider) -> None:
+    lose_shipment_before_mails(provider)
+    place(shop, "refund-1")
+    (refund,) = shop.app.jobs()
+    place(shop, "mail-2", "mail-3")
+
+    assert answer(shop, "mail-2", "as-new")
+    work(shop)
+    assert sorted(shop.sent) == ["mail mail-2", "mail mail-3", "ship ship"]
+    assert [job.position for job in shop.app.jobs(status="parked")] == [refund.position]
+
+    assert answer(shop, "refund-1", "as-new")
+    assert place(shop, "mail+refund-4") == ["completed"] * 4
+
+
+def test_as_new_does_not_release_another_function_of_the_same_job(shop: Shop, provider: Provider) -> None:
+    ship, mail, refund = map(provider.effect, ("ship", "mail", "refund"))
+    provider.react(lambda _: [(mail, "ann"), (mail, "bob"), (refund, "7")] if shop.sent else [(ship, "7")])
+    lose(shop, lambda: place(shop, "order"))
+    place(shop, "order")
+    assert answer(shop, "order", "as-new")
+    assert (work(shop), shop.sent) == (["parked"], ["ship 7", "mail ann", "mail bob"])
+
+
+def test_as_new_in_bulk_is_refused_for_different_functions(shop: Shop, provider: Provider) -> None:
+    lose_shipment_before_mails(provider)
+    place(shop, "refund-1", "mail-2", "mail-3")
+    admin = Admin(shop.j)
+    head = shop.j.head()
+
+    with pytest.raises(ValueError, match=r"different functions \(mail, refund\)"):
+        admin.apply(admin.preview("retry"), accept_changes="as-new", **BY)
+    assert shop.j.head() == head
+
+    mails, _ = admin.failures()
+    assert admin.apply(admin.preview("retry", group=mails.id), accept_changes="as-new", **BY).changed == 2
+    assert work(shop) == ["completed", "completed", "parked"]
+
+
+def test_as_new_just_before_a_sibling_is_parked_releases_it(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    lose_shipment(Provider(shop, is_async=False))
+    place(shop, "first")
+    park = execution_module.Execution.park
+
+    def answer_and_park(self: Any, *args: Any, **fields: Any) -> Any:
+        monkeypatch.undo()
+        assert answer(shop, "first", "as-new")
+        session = shop.app._opener.get()  # Another worker finds no job to wake, and deletes the notice.
+        session.run(hold_service.wake_batch(session.ctx))
+        return park(self, *args, **fields)
+
+    monkeypatch.setattr(execution_module.Execution, "park", answer_and_park)
+    assert place(shop, "second") == ["completed"] * 2
+
+
 def test_as_new_for_a_sibling_does_not_release_a_job_from_its_own_logged_call(shop: Shop, provider: Provider) -> None:
     ship, refund = provider.effect("ship"), provider.effect("refund")
     provider.react(lambda op_id: [(refund if shop.sent else ship, op_id)])

@@ -81,12 +81,12 @@ def test_accepting_all_runs_no_held_refund(lose: Lose, option: str) -> None:
 @with_each_option
 def test_as_new_for_an_innocent_job_does_not_release_one_that_contradicts_its_own_call(lose: Lose, option: str) -> None:
     desk = lose(Order("1", "ship", "ann"), option=option)
-    desk.place(Order("1", "refund", "ann"), Order("2", "ship", "bob"), Order("3", "ship", "cy"))
+    desk.place(Order("1", "refund", "ann"), Order("2", "refund", "bob"), Order("3", "refund", "cy"))
     assert sorted(desk.held()) == ["1", "2", "3"]
 
     desk.answer(desk.held()["2"], "as-new")
     desk.recover()
-    assert desk.received == {"2": "ship bob", "3": "ship cy"}
+    assert desk.received == {"2": "refund bob", "3": "refund cy"}
 
     desk.answer(desk.held()["1"], False)
     desk.recover()

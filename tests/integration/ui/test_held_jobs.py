@@ -73,17 +73,17 @@ def test_page_lists_all_calls_that_hold_the_job_now(page: Page, held: HeldJobs, 
 def test_page_links_to_the_other_jobs_that_running_the_call_would_release(page: Page, tmp_path: Path) -> None:
     desk = OrderDesk.after_losing(Setup(tmp_path, "children"), [Order("lost", "ship", "ann")], tmp_path / "copy")
     with closing(desk), mounted(desk.app, allow_writes=True) as client:
-        shipments = [Order(f"new-{number}", "ship", f"customer-{number}") for number in range(6)]
-        desk.place(*shipments, Order("guilty", "refund", HOSTILE))
+        shipments = [Order(f"new-{number}", "ship", f"{number} {HOSTILE}") for number in range(7)]
+        desk.place(*shipments, Order("guilty", "refund", "ann"))
         page.goto(f"{client.base_url}job?handler=fulfil&id=new-0")
 
-        expect(page.locator(".choice", has_text=ANSWERS[2])).to_contain_text("(1 at refund, 5 at ship)")
+        expect(page.locator(".choice", has_text=ANSWERS[2])).to_contain_text("6 other held jobs at ship")
         released = page.locator("#released-jobs li")
-        expect(released).to_contain_text(["refund", "customer-1", "1 more"])
+        expect(released).to_contain_text(["ship"] * 5 + ["1 more"])
         assert page.locator("[data-evil]").count() == 0
 
         released.first.get_by_role("link").click()
-        expect(page.locator("h1")).to_contain_text("guilty")
+        expect(page.locator("h1")).to_contain_text("new-1")
 
 
 def test_page_offers_a_retry_once_another_caller_has_made_the_held_call(page: Page, held: HeldJobs, url: str) -> None:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
+from itertools import islice
 
 from journal import _store as store
+from journal._core.effects import releases
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.model.reading import first_rows
 from journal._core.jobs.model.states import change, combine
 from journal._core.requests import Context, Steps
 from journal._format.job_index import Topic, waiters_prefix
-from journal._store import HOLD_NOTICES, Decision, Reader, Write
+from journal._format.records import JobRecord
+from journal._store import HOLD_NOTICES, Decision, Reader, Row, Write
 
 
 def has_notices(reader: Reader) -> bool:
@@ -32,8 +36,26 @@ def _decide(at: int, reader: Reader, _: object) -> Write:
     wakes: list[Write] = []
     done: list[tuple[bytes, bytes | None]] = []
     for notice, prefix, found in zip(notices, prefixes, waiters, strict=True):
-        if not found:  # No job can join later, because the commit that parks a job checks its subjects.
-            done.append((notice, None))
-        elif room := BATCH_JOBS - len(wakes):
-            wakes += [change(row, "wake", at) for row in first_rows(reader, prefix, room)]
+        room = BATCH_JOBS - len(wakes)
+        if not room:
+            break
+        if found:
+            jobs = first_rows(reader, prefix, room)
+        else:  # No job can join later, because the commit that parks a job checks its subjects.
+            jobs = list(islice(_parked_by_rc1(reader, notice.removeprefix(HOLD_NOTICES)), room))
+            if len(jobs) < room:
+                done.append((notice, None))
+        wakes += [change(row, "wake", at) for row in jobs]
     return combine([*wakes, Write(rows=done)])
+
+
+def _parked_by_rc1(reader: Reader, subject: bytes) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that are held at a released function, but wait only for the release of their whole family."""
+    group = releases.group_of(subject)
+    if group is None:
+        return
+    prefix = waiters_prefix(Topic.HOLD + group)
+    for row in store.scan_valid(reader, prefix, store.prefix_end(prefix)):
+        hold = row.record.hold
+        if hold is not None and releases.subject_of(group, hold.name) == subject:
+            yield row

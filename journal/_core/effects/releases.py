@@ -1,0 +1,57 @@
+"""Records the functions whose calls a group of logged calls no longer holds, after the answer `"as-new"`.
+
+One row lists the released functions of a group. Version 1.0.0rc1 ignores that row. It releases all functions at once,
+with a row under the group's prefix, which this version still obeys.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from journal import _store
+from journal._codec.logged_calls import family_group
+from journal._format.packing import digest
+
+_GROUP_BYTES: Final = len(family_group(""))
+
+
+def row_keys(group: bytes) -> list[bytes]:
+    """Return the keys of the row that releases all of a group's functions, and of the row that lists some."""
+    return [group, _list_key(group)]
+
+
+def is_released(function: str, whole: _store.Row | None, listed: _store.Row | None) -> bool:
+    """Return whether the rows under `row_keys` release a function."""
+    return whole is not None or function in _functions(listed)
+
+
+def adding(reader: _store.Reader, group: bytes, function: str) -> tuple[bytes, bytes]:
+    """Return the change that adds a function to a group's list."""
+    key = _list_key(group)
+    (listed,) = reader.get([key])
+    return key, _store.encode(sorted({*_functions(listed), function}))
+
+
+def subject_of(group: bytes, function: str) -> bytes:
+    """Return the subject that ends when a function is added to a group's list."""
+    return group + digest(function.encode())
+
+
+def group_of(subject: bytes) -> bytes | None:
+    """Return the group of a result of `subject_of`, or `None` for any other subject."""
+    names_function = subject.startswith(_store.LOST_GROUPS) and len(subject) > _GROUP_BYTES
+    return subject[:_GROUP_BYTES] if names_function else None
+
+
+def ended_subjects(reader: _store.Reader, group: bytes) -> list[bytes]:
+    """Return the subjects of the functions in a group's list."""
+    (listed,) = reader.get([_list_key(group)])
+    return [subject_of(group, function) for function in _functions(listed)]
+
+
+def _list_key(group: bytes) -> bytes:
+    return group + _store.pack_u64(0)  # A scan of the group's members starts at position 1.
+
+
+def _functions(listed: _store.Row | None) -> list[str]:
+    return _store.decode_row(listed, list[str]) if listed else []
