@@ -172,6 +172,12 @@ def test_path_overrides_the_environment(path: Path, monkeypatch: pytest.MonkeyPa
     assert status["uncertain"] == 2
 
 
+def test_new_directory_overrides_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("JOURNAL_URL", str(tmp_path / "elsewhere"))
+    assert run("store", "migrate", "--create", tmp_path / "new").exit_code == 0
+    assert run("status", tmp_path / "new").exit_code == 0
+
+
 def test_show_finds_an_operation_without_a_handler(path: Path) -> None:
     assert '{"order":2}' in run("show", path, "order-2").stdout
 

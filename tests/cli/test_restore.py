@@ -113,6 +113,61 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app:
     ]
 
 
+def test_dry_run_lists_the_work_of_jobs_first_and_marks_repeated_requests(app: App) -> None:
+    def book(tx: journal.Transaction) -> None:
+        tx.append("books", 1)
+        tx.append("books", 2)
+
+    @app.handler
+    def child(_: str) -> None: ...
+
+    @app.handler
+    def work(_: str) -> None:
+        app.journal.execute(book)
+        child.submit("", id="child")
+
+    app.recover()
+    app.journal.backup("copy")
+    work.submit("", id="first")
+    app.recover()
+    app.journal.execute(open_account, key="open-eve")
+    work.submit("", id="last")
+    own_work = [("event", True, None), ("event", True, None), ("job", True, None)]
+    requests = [(kind, False, False) for kind in ("job", "event", "command", "job")]
+    assert losses("by_job", "repeated") == own_work + requests
+
+    with app.override("copy"):
+        work.submit("", id="first")
+        app.journal.execute(open_account, key="open-eve")
+
+    assert losses("repeated")[3:] == [("job", True), ("event", True), ("command", True), ("job", False)]
+    above, below = run(*CONFIRM, "--dry-run", "--logs", LOG).stdout.split("Lost requests to repeat")
+    assert "Do not repeat it yourself" in above
+    assert below.count("(repeated)") == 3
+
+
+@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("start", [["copy", "--logs"], ["copy"], ["--logs"], []])
+@pytest.mark.usefixtures("intent")
+def test_list_of_log_files_is_read(app: App, start: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("JOURNAL_URL", "copy")
+    monkeypatch.setenv("JOURNAL_LOG", "operator.log")
+    app.close()
+    with journal.open("live", logger=json_logger(Path("other.log"))) as j:
+        j.effect("mail-18", run=lambda: "sent")
+
+    run_json("store", "confirm-restored", *start, LOG, "other.log", "--reason", "disk failure")
+
+    assert run_json("status")[0]["lost_effects"] == 2
+
+
+@pytest.mark.usefixtures("intent")
+def test_list_of_files_after_log_instead_of_logs_confirms_nothing() -> None:
+    result = run(*CONFIRM, "--log", "first.log", LOG)
+
+    assert (result.exit_code, "put --logs before" in result.stderr, is_confirmed()) == (2, True, False)
+
+
 @pytest.mark.slow
 def test_dry_run_lists_only_the_skips_that_were_lost(app: App) -> None:
     j = app.journal

@@ -1,0 +1,123 @@
+"""What an operator sees after a restore of PostgreSQL, and whether the suggested commands work."""
+
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from starlette.testclient import TestClient
+
+import journal
+import journal.ui
+from journal.admin import Admin
+from tests.support import postgres
+from tests.support.cli import json_logger, run, run_json
+from tests.support.postgres import Cluster, sql
+
+pytestmark = [pytest.mark.postgres, pytest.mark.slow]
+SECRET = "hunter2"
+
+
+def add_role(cluster: Cluster, access: str) -> str:
+    """Create a role that is named after its access to the journal, and return its URL."""
+    sql(cluster.url, f"CREATE ROLE {access} LOGIN PASSWORD '{SECRET}'")
+    sql(cluster.url, f"CALL grant_access('{access}', '{access}')")
+    return cluster.url.replace("postgres@", f"{access}:{SECRET}@")
+
+
+def losses(url: str, log: Path) -> list[str]:
+    *items, _ = run_json("store", "confirm-restored", url, "--logs", log, "--dry-run")
+    return [item["lost"] for item in items if item["lost"] != "lines"]
+
+
+def run_in_shell(command: str) -> None:
+    script = f"{shlex.quote(sys.executable)} -m {command}"
+    subprocess.run(["/bin/sh", "-c", script], stdin=subprocess.DEVNULL, check=True)
+
+
+def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
+    cluster = new_cluster()
+    log, dump = tmp_path / "old.log", cluster.directory / "dump"
+    with journal.open(cluster.url, logger=json_logger(log)) as j:
+        reader = add_role(cluster, "reader")
+        j.append("ann", 1, op_id="saved")
+        j.step("quote", lambda: 1)
+        postgres.run("pg_dump", "-Fc", "-f", dump, cluster.url)
+        Admin(j).erase_effect("quote", actor="ann", reason="asked")
+        j.append("ann", 2, op_id="lost")
+        j.effect("mail", run=lambda: "sent")
+    assert run("status", reader).exit_code == 0
+    sql(cluster.url, "DROP SCHEMA journal CASCADE")
+    postgres.run("pg_restore", "-d", cluster.url, dump)
+    header = sql(cluster.url, "TABLE header")
+
+    for url in (reader, cluster.url):
+        status = run("status", url)
+        assert status.exit_code == 1
+        assert re.search("losses.*rebuild.*start.*repeat.*idle, and confirm", " ".join(status.stdout.split()))
+        assert losses(url, log) == ["erasure", "event"]
+    with journal.open(reader, readonly=True) as j:
+        client = TestClient(journal.ui.create_app(j, authorize=lambda _: "ann"), base_url="http://localhost")
+        page = client.get("/restore").text
+        assert "Confirm last" in page
+        assert SECRET not in page + client.get("/").text
+    sql(cluster.url, "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
+    assert run("status", reader).exit_code == 1
+    assert sql(cluster.url, "TABLE header") == header
+
+    for number in range(2):
+        assert run("store", "restore", "--mark", cluster.url).exit_code == 0
+        assert losses(reader, log) == ["erasure", "event"]
+        with journal.open(cluster.url, logger=json_logger(log)) as j:
+            j.append("bob", 1, op_id=f"new-{number}")
+    run_json("store", "confirm-restored", cluster.url, "--logs", log, "--reason", "restored")
+    with journal.open(cluster.url, grace=0) as j:
+        assert isinstance(j.effect("mail", run=lambda: "sent again"), journal.Uncertain)
+
+
+def test_standby_is_a_restore_only_after_its_promotion(new_cluster: Callable[..., Cluster]) -> None:
+    primary = new_cluster()
+    journal.open(primary.url).close()
+    standby = new_cluster(standby_of=primary)
+    assert run("status", standby.url).exit_code == 0
+
+    standby.promote()
+
+    assert run("status", standby.url).exit_code == 1
+    assert run("status", f"{standby.url}?failover=lossless").exit_code == 0
+    assert run("status", f"{standby.url}?failover=unchecked").exit_code == 0
+
+
+@pytest.mark.parametrize("variable", ["JOURNAL_URL", "PGPASSWORD"])
+def test_suggested_command_runs_in_a_shell_and_has_no_secret(
+    new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    cluster = new_cluster(fsync="off")
+    cluster.url += "?fsync=unchecked"
+    journal.open(cluster.url).close()
+    url = f"{add_role(cluster, 'writer')}&sslmode=disable&failover=lossless&sslpassword={SECRET}"
+    app = journal.App(url)
+
+    @app.handler(retry=journal.Retry(attempts=1))
+    def work(_: str) -> None:
+        raise ValueError("bug")
+
+    work.submit("", id="order")
+    app.recover()
+    app.journal.append("ann", 1, op_id="1")
+    app.journal.save_cursor("export", 0)
+    app.close()
+    monkeypatch.setenv(variable, url if variable == "JOURNAL_URL" else SECRET)
+    shown = '"$JOURNAL_URL"' if variable == "JOURNAL_URL" else "user=writer&sslmode=disable&failover=lossless&fsync="
+
+    for command in [("status", url), ("show", url, "ann"), ("cursor", url, "export", "--to", "end", "--dry-run")]:
+        output = run(*command).output
+        assert shown in output
+        assert SECRET not in output + run(*command, "--json").output
+    (retry,) = re.findall(r"(?m)^ +(journal retry .*)", run("status", url).stdout)
+    run_in_shell(retry)
+
+    assert run_json("status", url)[0]["to_retry"] == 0
