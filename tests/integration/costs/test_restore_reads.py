@@ -56,12 +56,15 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
 
     @app.handler
     def ship(order: str) -> None:
+        app.sleep("packing", 60)
         send(f"parcel {order}")
 
     @app.reaction(Placed)
     def fulfil(event: Committed[Placed]) -> None:
         send(f"charge {event.op_id}")
-        ship.submit(event.op_id, id=event.op_id)
+        ship.submit(event.op_id, id=event.op_id, delay=60)
+
+    app.schedule(3_600, name="sweep")(lambda tick: None)
 
     def intents(event: Committed[Placed]) -> list[Intent]:
         return [Intent(event.effect_key(name), run=lambda: None, idempotent=True) for name in ("mail", "receipt")]
@@ -78,7 +81,7 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
         app.journal.append("orders", Placed(), op_id="7")
         with pytest.raises(EffectUnresolvedError):
             send("direct")
-        for _ in range(6):  # `fast_forward` would call `Admin.status`, which reports restores.
+        for _ in range(8):  # `fast_forward` would call `Admin.status`, which reports restores.
             app.recover()
             clock.advance(3_600)
         assert app.journal.recover(0, intents=intents, stream="orders").ran == 2

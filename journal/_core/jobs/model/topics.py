@@ -144,6 +144,13 @@ def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Conta
     return bool(locate_finished(reader, topics))
 
 
+def changed_topics(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> set[bytes]:
+    """Return the topics for which `has_changed` is true."""
+    events = [topic for topic in topics if topic.startswith(Topic.EVENT)]
+    changed = {topic for topic in events if has_changed(reader, job, [topic], used)}
+    return changed | locate_finished(reader, topics).keys()
+
+
 def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[bytes, Row[Any]]:
     """Read the sources of a wait that are ready, by topic.
 

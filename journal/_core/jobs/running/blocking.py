@@ -179,7 +179,4 @@ def _read_changes(execution: Execution, wanted: list[bytes], last_head: int, rea
     if head == last_head:
         return head, set()
     execution.check_claim(reader.get([JOBS + execution.key])[0])
-    used = execution.history.inbox.used()
-    events = [topic for topic in wanted if topic.startswith(Topic.EVENT)]
-    changed = {topic for topic in events if topics.has_changed(reader, execution.key, [topic], used)}
-    return head, changed | topics.locate_finished(reader, wanted).keys()
+    return head, topics.changed_topics(reader, execution.key, wanted, execution.history.inbox.used())
