@@ -22,6 +22,7 @@ import journal
 from journal import App
 from journal.admin import Admin
 from tests.support.cli import json_logger, run, run_json
+from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
 
 CONFIRM = ("store", "confirm-restored", "copy", "--reason", "disk failure")
@@ -144,6 +145,23 @@ def test_dry_run_lists_the_work_of_jobs_first_and_marks_repeated_requests(app: A
     above, below = run(*CONFIRM, "--dry-run", "--logs", LOG).stdout.split("Lost requests to repeat")
     assert "Do not repeat it yourself" in above
     assert below.count("(repeated)") == 3
+
+
+def test_dry_run_lists_reactions_and_ticks_as_the_work_of_jobs(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
+        shop.app.reaction(Placed, name="thank")(lambda event: None)
+        shop.app.schedule(3_600, name="sweep")(lambda tick: None)
+        shop.app.recover()
+        shop.back_up()
+        shop.j.append("orders", Placed(), op_id="lost")
+        shop.clock.advance(3_600)
+        shop.app.recover()
+        shop.restore()
+
+    *items, _ = run_json("store", "confirm-restored", shop.location, "--dry-run", "--logs", *shop.logs)
+
+    assert [(item["lost"], item["by_job"]) for item in items] == [("job", True), ("job", True), ("event", False)]
 
 
 @pytest.mark.parametrize("app", ["text"], indirect=True)

@@ -266,6 +266,64 @@ def test_overdue_wait_takes_a_repeated_message_before_the_confirmation_but_not_a
     assert [status(job) for job in repeated + late] == 3 * [COMPLETED] + 3 * [POSTPONED]
 
 
+def test_job_that_finishes_before_the_confirmation_answers_an_overdue_wait(shop: Shop) -> None:
+    app = shop.app
+    approval = app.handler(name="approve")(lambda: app.wait_for("answer")).submit(id="7")
+
+    @app.handler
+    def order() -> None:
+        app.wait_all("approved", [approval], timeout=DAY)
+
+    job = order.submit(id="7")
+    restore_a_day_later(shop)
+    assert status(job) == POSTPONED
+
+    approval.deliver("answer", "yes")
+    app.recover()
+
+    assert status(job) == COMPLETED
+
+
+def test_effect_after_a_repeated_message_is_held_if_the_lost_timeout_ran_another(shop: Shop) -> None:
+    app = shop.app
+    ship, release = (app.effect(name=name)(shop.send) for name in ("ship", "release"))
+
+    @app.handler
+    def order() -> None:
+        if app.wait_for("paid", timeout=DAY, default=False):
+            ship("shipped")
+        else:
+            release("released")
+
+    job = order.submit(id="7")
+    app.recover()
+    shop.clock.advance(DAY)
+    shop.lose(app.recover)
+    app.recover()
+
+    job.deliver("paid", True)
+    app.recover()
+    shop.j.confirm_restored(logs=shop.logs)
+    app.recover()
+
+    assert (job.info().is_held, shop.sent) == (True, ["released"])
+
+
+def test_check_replays_the_code_after_a_postponed_sleep(shop: Shop) -> None:
+    @shop.app.handler
+    def renew() -> None:
+        shop.app.sleep("period", DAY)
+        raise KeyError("plan")
+
+    job = renew.submit(id="7")
+    restore_a_day_later(shop)
+    assert status(job) == POSTPONED
+
+    (finding,) = shop.app.check()
+
+    assert "KeyError" in finding.problem
+
+
 def test_cancellation_of_a_postponed_job_cleans_up_only_if_it_had_begun(shop: Shop) -> None:
     app = shop.app
     release = app.step(name="release")(shop.send)
@@ -310,6 +368,7 @@ def test_ticks_behind_a_postponed_one_follow_the_policy_for_missed_ticks(shop: S
     app = shop.app
     app.schedule(DAY, name="all", missed="all", overlap=False)(lambda tick: shop.send("all"))
     app.schedule(DAY, name="latest", missed="latest", overlap=False)(lambda tick: shop.send("latest"))
+    app.schedule(DAY, name="overlap", missed="latest")(lambda tick: shop.send("overlap"))
     restore_a_day_later(shop)
     for _ in range(3):
         shop.clock.advance(DAY)
@@ -320,6 +379,7 @@ def test_ticks_behind_a_postponed_one_follow_the_policy_for_missed_ticks(shop: S
     app.recover()
 
     assert (shop.sent.count("all"), shop.sent.count("latest")) == (4, 2)
+    assert shop.sent.count("overlap") == 4  # No tick was held back, so none was missed.
 
 
 @pytest.mark.slow
