@@ -13,6 +13,7 @@ import pytest
 
 import journal
 from journal.admin import Admin
+from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support.cli import fill, run
 from tests.support.outbox import call_function
 from tests.support.postgres import connect, sql
@@ -73,6 +74,33 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
     assert run("store", "move", owner, tmp_path / "new").exit_code == 0
     with journal.open(tmp_path / "new") as j:
         assert [each.action for each in Admin(j).status().cursors[0].actions] == ["move"]
+
+
+def test_documented_statements_reduce_a_writer_to_a_reader(new_cluster: Any) -> None:
+    from psycopg.errors import InsufficientPrivilege
+
+    [statements] = [block.text for block in read_blocks(ROOT / "docs/operate/postgres.md") if "REVOKE" in block.text]
+    admin = new_cluster().url
+    owner = admin.replace("postgres@", "owner:secret@")
+    reports = admin.replace("postgres@", "reports:secret@")
+    for role in ("owner", "reports"):
+        sql(admin, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'")
+    sql(admin, "CREATE SCHEMA journal AUTHORIZATION owner")
+    assert run("store", "migrate", owner).exit_code == 0
+    sql(owner, "CALL grant_access('reports', 'writer')")
+
+    with journal.open(reports) as j:
+        j.append("s", 1, op_id="before")
+        sql(owner, statements)
+        with pytest.raises(PermissionError):
+            j.append("s", 2, op_id="after")
+
+    with pytest.raises(PermissionError, match="grant_access"):
+        journal.open(reports)
+    with journal.open(reports, readonly=True) as j:
+        assert [event.op_id for event in j.read()] == ["before"]
+        with pytest.raises(InsufficientPrivilege), connect(reports) as connection:
+            j.enqueue(connection, "s", 3, op_id="enqueued")
 
 
 def test_writer_builds_a_tag_that_a_reader_can_use(new_cluster: Any) -> None:
