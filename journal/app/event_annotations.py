@@ -10,7 +10,18 @@ from journal.app.signatures import Function
 from journal.values import Committed
 
 
-def omitted_types(function: Function, events: Schema) -> list[str]:
+def describe_omitted_types(name: str, function: Function, events: Schema) -> str | None:
+    """Return the problem and its fix if the annotation of a read model's function omits an event type."""
+    omitted = _omitted_types(function, events)
+    if not omitted:
+        return None
+    return (
+        f"read model {name!r} receives all events, but its annotation omits {', '.join(omitted)}; "
+        "list every type in Committed[...], and test the type of event.data in the function"
+    )
+
+
+def _omitted_types(function: Function, events: Schema) -> list[str]:
     """Return the names of the event types that `Committed[...]` lacks. If that cannot be determined, return none."""
     declared = [member.cls for member in events.names.members]
     try:

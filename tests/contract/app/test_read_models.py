@@ -1,3 +1,4 @@
+import asyncio
 import contextlib
 import sqlite3
 import threading
@@ -14,6 +15,7 @@ from journal._core.jobs.services import read_models
 from journal.admin import Admin
 from journal.app.read_models import ReadModel
 from journal.app.read_models.projection import Projection
+from journal.app.worker.projection_thread import ProjectionThread
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, InvalidOperationError
 from tests.support.races import Races
 from tests.support.stubs import Clock
@@ -37,9 +39,9 @@ class Shop:
         self.database = database
         self.app = App(location)
 
-    def deploy(self, function: Any = insert, name: str = "sales", **options: Any) -> ReadModel:
+    def deploy(self, function: Any = insert, name: str = "sales", events: Any = None, **options: Any) -> ReadModel:
         self.app.close()
-        self.app = App(self.location)
+        self.app = App(self.location, events=events) if events else App(self.location)
         return self.app.read_model(self.connect, reset=RESET, name=name, **options)(function)
 
     def connect(self) -> sqlite3.Connection:
@@ -224,6 +226,112 @@ def test_rebuild_after_a_rollback_deletes_nothing_if_an_event_is_unreadable(shop
     with pytest.raises(InvalidOperationError, match=r"(?s)'new'.*deploy the newer release again"):
         sales.rebuild()
     assert shop.rows() == rows
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_higher_version_deletes_nothing_if_an_event_is_unreadable(shop: Shop, is_async: bool) -> None:
+    shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(689)])
+    shop.app.journal.append("till", "another type", op_id="other")
+    shop.deploy().rebuild()
+    rows = shop.rows()
+
+    shop.deploy(version=2, events=int)
+    recover: Any = (lambda: asyncio.run(shop.app.recover_async())) if is_async else shop.app.recover
+    with pytest.raises(InvalidOperationError) as raised:
+        recover()
+    assert shop.rows() == rows
+    raised.match(r"(?s)'other'.*'sales' is unchanged")
+
+    shop.deploy()  # The rollback needs no rebuild.
+    shop.sell(1)
+    shop.app.recover()
+    assert shop.rows() == [*rows, 1]
+
+
+def test_higher_version_checks_the_events_without_the_lock(shop: Shop) -> None:
+    seen = []
+
+    @dataclass
+    class Watched:
+        cents: int
+
+        def __post_init__(self) -> None:
+            with contextlib.closing(sqlite3.connect(shop.database, timeout=0)) as db:
+                try:
+                    db.execute("BEGIN IMMEDIATE")
+                    seen.append("free")
+                except sqlite3.OperationalError:
+                    seen.append("locked")
+
+    shop.app.journal.append("till", {"cents": 1}, op_id="sale")
+    shop.deploy(lambda db, event: None).rebuild()
+    shop.deploy(lambda db, event: None, version=2, events=Watched)
+    shop.app.journal.head()
+    seen.clear()
+
+    shop.app.recover()
+
+    assert seen == ["free", "locked"]
+
+
+def test_higher_version_that_is_stopped_during_its_check_deletes_nothing(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_checking, is_stopping = threading.Event(), threading.Event()
+    stop = ProjectionThread.stop
+
+    def stop_and_tell(thread: ProjectionThread) -> None:
+        stop(thread)
+        is_stopping.set()
+
+    @dataclass
+    class Slow:
+        cents: int
+
+        def __post_init__(self) -> None:
+            is_checking.set()
+            wait_until(is_stopping.is_set)
+
+    monkeypatch.setattr(ProjectionThread, "stop", stop_and_tell)
+    shop.app.journal.append("till", {"cents": 1}, op_id="sale")
+    shop.deploy(lambda db, event: db.execute("INSERT INTO sales VALUES (1)")).rebuild()
+    shop.deploy(lambda db, event: None, version=2, events=Slow)
+
+    with shop.app.worker():
+        wait_until(is_checking.is_set)
+
+    (cursor,) = Admin(shop.app.journal).status().cursors
+    assert (shop.rows(), cursor.error) == ([1], None)
+
+
+@pytest.mark.slow
+def test_lower_version_goes_on_and_keeps_the_failure_of_a_live_worker(
+    empty_postgres_journal: str, tmp_path: Path
+) -> None:
+    old, new = (Shop(empty_postgres_journal, tmp_path / "db") for _ in range(2))
+    sales = old.deploy()
+    new.deploy(version=2, events=str, retry=Retry(initial=3600, maximum=3600))
+
+    def error() -> str | None:
+        (cursor,) = Admin(old.app.journal).status().cursors
+        return cursor.error
+
+    def has_recovered() -> bool:
+        old.app.recover()
+        return error() is None
+
+    with contextlib.closing(old.app):
+        old.sell(1)
+        old.app.recover()
+        with contextlib.closing(new.app), new.app.worker():
+            wait_until(lambda: error() is not None)
+            before = old.app.journal.cursor("sales")
+            with old.app.worker():
+                sales.wait(old.sell(2))
+            assert (old.rows(), old.app.journal.cursor("sales")) == ([1, 2], before)
+            assert "sale-1" in str(error())
+        wait_until(has_recovered)
+        assert old.app.journal.cursor("sales") > before
 
 
 def test_rebuild_after_a_rollback_replaces_the_rows_of_the_higher_version(shop: Shop) -> None:

@@ -71,6 +71,8 @@ def test_read_model_warns_once_of_omitted_types_and_still_gets_them(
 
     assert ["omits Cancelled;" in line for line in logged(caplog, "event_types_omitted")] == [True] * count
     assert seen == [Cancelled("ann")]
+    problem = "'guests' receives all events, but its annotation omits Cancelled;"
+    assert [problem in finding.problem for finding in app.check()] == [True] * count
 
 
 async def serve(app: App) -> None:
