@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -87,6 +88,9 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
         row.get_by_role("link", name="order-1", exact=True).click()
         expect(page.locator("#events")).to_contain_text("Consumer receipts waits at this event")
         expect(page.locator(".payload")).to_have_text('"bob@example.org"')
+        _, event, _ = j.read("orders")
+        stored_at = datetime.fromtimestamp(event.at // 10**9, UTC)
+        expect(page.locator("#events header time")).to_have_text(re.compile(rf"{stored_at:%Y-%m-%d %H:%M:%S}\.\d+ UTC"))
         page.get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()
         page.get_by_label("Result as JSON").fill("null")
