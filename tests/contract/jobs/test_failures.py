@@ -47,6 +47,33 @@ def test_failed_attempt_stores_and_logs_its_traceback(site: Site, kind: str) -> 
     assert (type(error), job and job.id) == (Boom, "a")
 
 
+@pytest.mark.parametrize("kind", ["handler", "effect", "step"])
+@pytest.mark.parametrize("permanent, is_logged", [(Boom, False), (PermissionError, True)])
+def test_traceback_of_a_permanent_failure_is_stored_but_not_logged(
+    site: Site, app: App, kind: str, permanent: type[Exception], is_logged: bool
+) -> None:
+    errors: list[BaseException] = []
+    app.on_error(lambda error, _: errors.append(error))
+    call = fail if kind == "handler" else getattr(app, kind)(retry=ONCE, permanent=permanent)(fail)
+    app.handler(name="fulfil", retry=ONCE, permanent=permanent)(lambda _: call()).submit(1, id="a")
+    site.run()
+
+    logged = site.logger.only(f"{kind}_raised").values
+    assert (logged["error"], "traceback" in logged) == ("Boom: no row for Ada, 9", is_logged)
+    assert any("in fail" in str(entry.fields.get("traceback")) for entry in site.admin.job("fulfil", "a").timeline)
+    assert isinstance(errors[0], Boom)
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_permanent_failure_outside_a_job_logs_no_traceback(site: Site, app: App, kind: str) -> None:
+    charge = getattr(app, kind)(name="charge", permanent=Boom, once_per=lambda order: order)(lambda order: fail())
+
+    with pytest.raises(EffectFailedError):
+        charge("a")
+
+    assert "traceback" not in site.logger.only(f"{kind}_raised").values
+
+
 def test_traceback_is_bounded(site: Site, app: App) -> None:
     def recurse(depth: int) -> None:
         recurse(depth - 1) if depth else fail()

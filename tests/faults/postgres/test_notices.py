@@ -146,6 +146,42 @@ def test_worker_polls_while_its_listener_is_cut_or_hangs_and_then_listens_again(
     wait_until(lambda: not is_listener_alive())
 
 
+def test_lost_listener_is_logged_once_for_each_outage(
+    cluster: Cluster,
+    proxy: Proxy,
+    new_service: NewService,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    attempts = []
+    is_listening = threading.Event()
+    listener = import_postgres("listener")
+    wait_for_notice = listener.wait_for_notice
+
+    def connect_listener_through_proxy() -> Any:
+        if threading.current_thread().name != "journal-listener":
+            return connect(cluster.url)
+        attempts.append(time.monotonic())
+        is_listening.clear()
+        return connect(proxy.url)
+
+    def note_wait(descriptor: int) -> None:
+        is_listening.set()  # The server shows a LISTEN before its reply has passed the proxy.
+        wait_for_notice(descriptor)
+
+    monkeypatch.setattr(listener, "_RECONNECT_SECONDS", 0.01)
+    monkeypatch.setattr(listener, "wait_for_notice", note_wait)
+    with new_service(connect=connect_listener_through_proxy).app.worker():
+        wait_until(is_listening.is_set)
+        for _ in range(2):
+            attempts.clear()
+            with proxy.refusing():
+                wait_until(lambda: len(attempts) > 3)
+            wait_until(is_listening.is_set)
+
+    assert [line.levelname for line in caplog.records if "listener_lost" in line.getMessage()] == ["WARNING"] * 2
+
+
 def test_worker_behind_pgbouncer_polls_and_does_not_listen(cluster: Cluster, new_service: NewService) -> None:
     with pgbouncer(cluster) as url:
         worker, client = new_service(url), new_service(url)

@@ -123,14 +123,19 @@ class Recorder:
                 raise Delayed(permit.counts()[0])
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at)))
 
-    def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:
+    def report(
+        self, call: CallRecord, error: BaseException, *, is_lookup: bool = False, is_permanent: bool = False
+    ) -> Steps[dict[str, str]]:
         """Log a failed attempt and pass it to the `on_error` hooks. Return the `CallRecord` fields that store it."""
         redact = self.app.ctx.redact
         fields = {"error": error_text(error, redact), "traceback": traceback_text(error, redact)}
         subject: dict[str, Any] = {call.kind: call.name, "key": decode_key(call.key)}
         if self.claim is not None:
             subject.update(handler=self.claim.record.handler, op_id=self.claim.record.op_id)
-        yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", subject | fields)
+        logged = subject | fields
+        if is_permanent:  # The application has declared that it expects this exception.
+            del logged["traceback"]
+        yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", logged)
         self.app.on_error(error, self.claim)
         return fields
 

@@ -75,8 +75,9 @@ class StepInJob(CallInJob[StepCall]):
             fields = self.budget.after_failure(runs=1)
         is_exhausted = not retry.allows(fields["runs"])
         raises = is_exhausted and self.spec.on_exhausted == "raise" and not marks.is_misuse(error)
-        fields["has_given_up"] = raises or is_permanent(self.spec, error)
-        fields |= yield from self.recorder.report(self.record, error)
+        is_final = is_permanent(self.spec, error)
+        fields["has_given_up"] = raises or is_final
+        fields |= yield from self.recorder.report(self.record, error, is_permanent=is_final)
         yield from self.recorder.record(self.record, **fields)
 
         if fields["has_given_up"]:
