@@ -22,7 +22,7 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -39,6 +39,8 @@ PAGES = [
 ]
 COMMAND_SECONDS_MAX = 120
 COLUMNS_MAX = 80
+MISTAKES = ("call_unrecorded", "effect_shared", "event_loops_mixed", "event_types_omitted")
+"""The warnings about mistakes in a program. No example may log one."""
 
 _FENCE = re.compile(r"(?P<indent> *)(?P<ticks>```+)(?P<info>.*)")
 _TITLE = re.compile(r'title="(?P<title>[^"]*)"')
@@ -110,6 +112,19 @@ def wide_lines(code: str) -> list[str]:
     return [line for line in code.splitlines() if len(line) > COLUMNS_MAX]
 
 
+def check_no_mistakes(output: str) -> None:
+    """Fail if the output of an example has a warning about a mistake in it."""
+    warnings = [line for line in output.splitlines() if any(name in line for name in MISTAKES)]
+    assert not warnings, warnings
+
+
+def checked_lines(lines: Iterable[str]) -> Iterator[str]:
+    """Yield the lines that an example prints, and fail at a warning about a mistake."""
+    for line in lines:
+        check_no_mistakes(line)
+        yield line
+
+
 def check_output(block: Block, expected: str, actual: str) -> None:
     """Exit with an error if the output differs from the expected text."""
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
@@ -150,6 +165,7 @@ def run_page(page: pathlib.Path) -> None:
             with contextlib.redirect_stdout(io.StringIO()) as stdout:
                 exec(compile(source, block.page, "exec"), namespace)
             printed = stdout.getvalue()
+            check_no_mistakes(printed)
         elif block.language == "console":
             for command, expected in read_commands(block):
                 done = subprocess.run(
@@ -161,6 +177,7 @@ def run_page(page: pathlib.Path) -> None:
                     timeout=COMMAND_SECONDS_MAX,
                     check=False,
                 )
+                check_no_mistakes(done.stdout)
                 # Imitate the message of an interactive shell.
                 killed = "Killed\n" if done.returncode == -signal.SIGKILL else ""
                 check_output(block, expected, done.stdout + killed)

@@ -11,6 +11,7 @@ import httpx
 
 import journal
 from tests.conftest import ROOT
+from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.postgres import free_port
 from tests.support.threads import wait_until
 
@@ -30,10 +31,11 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
     ):
         try:
             assert process.stderr is not None
+            lines = checked_lines(process.stderr)
             for _worker in range(2):
-                assert any("startup complete" in line for line in process.stderr)
+                assert any("startup complete" in line for line in lines)
             use_bank(client)
-            subjects = (line.strip() for line in process.stderr if line.startswith("Subject"))
+            subjects = (line.strip() for line in lines if line.startswith("Subject"))
             mails = {next(subjects) for _ in range(3)}
             assert rebuild(tmp_path).returncode == 0
             assert client.get("/statements/bob").json() == STATEMENT
@@ -43,6 +45,7 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
             process.terminate()
             _, shutdown = process.communicate()
 
+    check_no_mistakes(shutdown)
     assert mails == {"Subject: Welcome ann", "Subject: Welcome bob", "Subject: Receipt rent"}
     assert shutdown.count("shutdown complete") == 2
     errors = re.findall(r"Traceback.*\n(?: .*\n)*(.*)", shutdown)

@@ -19,6 +19,7 @@ from docs.examples.billing import providers as fakes
 from journal import Uncertain
 from journal.admin import Admin
 from tests.conftest import ROOT
+from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.billing import BERLIN, Billing
 from tests.support.examples import EVENTS, Kill, uncertain_arguments
 from tests.support.postgres import Cluster, free_port
@@ -174,16 +175,18 @@ def test_one_command_starts_the_service(tmp_path: Path) -> None:
     ) as process:
         try:
             assert process.stdout is not None
-            export = next(found[1] for line in process.stdout if (found := re.match(r"export (.*)", line)))
+            lines = checked_lines(process.stdout)
+            export = next(found[1] for line in lines if (found := re.match(r"export (.*)", line)))
             exported = dict(pair.split("=", 1) for pair in shlex.split(export))
             url = exported["STRIPE_URL"]
-            assert any("2 of 3 invoices were paid at once" in line for line in process.stdout)
+            assert any("2 of 3 invoices were paid at once" in line for line in lines)
             update = {"default_source": "card_ben_good"}
             httpx.post(f"{url}/v1/customers/cus_ben", data=update, auth=("sk_test_billing", "")).raise_for_status()
-            assert any("mail-stored Invoice 3 is paid" in line for line in process.stdout)
+            assert any("mail-stored Invoice 3 is paid" in line for line in lines)
             audit = [sys.executable, "-m", "journal", "audit", "providers", "audit:app", "--since", "25h"]
             environment |= exported | {"PYTHONPATH": os.pathsep.join([str(EXAMPLE), environment["PYTHONPATH"]])}
             assert subprocess.check_output(audit, cwd=tmp_path, env=environment) == b"no differences found\n"
         finally:
             process.terminate()
-            process.communicate()
+            shutdown, _ = process.communicate()
+    check_no_mistakes(shutdown)

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.pages import ROOT, check_no_mistakes, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python, read_message, serve
 from tests.support.threads import wait_until
 
@@ -65,7 +65,9 @@ def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.Capt
             server.terminate()
             server.wait(WAIT_SECONDS)
 
-    assert "Application shutdown complete" in capfd.readouterr().err
+    output = capfd.readouterr()
+    check_no_mistakes(output.out + output.err)
+    assert "Application shutdown complete" in output.err
 
 
 def test_rebuild_removes_the_events_that_a_restore_lost() -> None:

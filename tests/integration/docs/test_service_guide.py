@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.pages import ROOT, check_no_mistakes, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, read_message, serve
 from tests.support.threads import wait_until
 
@@ -38,7 +38,9 @@ def test_shop_reads_its_writes_after_a_kill_and_a_rebuild(capfd: pytest.CaptureF
         server.terminate()
         server.wait(WAIT_SECONDS)
 
-    assert "Application shutdown complete" in capfd.readouterr().err
+    output = capfd.readouterr()
+    check_no_mistakes(output.out + output.err)
+    assert "Application shutdown complete" in output.err
 
 
 def test_documented_test_of_a_read_model_passes() -> None:

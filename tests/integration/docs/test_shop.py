@@ -12,6 +12,7 @@ import httpx
 
 from journal import Retry
 from tests.conftest import ROOT
+from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.examples import EVENTS, uncertain_arguments
 from tests.support.shop import Shop
 
@@ -68,11 +69,13 @@ def test_one_command_starts_the_shop(tmp_path: Path) -> None:
     ) as process:
         try:
             assert process.stdout is not None
-            url = next(found[0] for line in process.stdout if (found := re.search(r"http://[\d.:]+", line)))
+            lines = checked_lines(process.stdout)
+            url = next(found[0] for line in lines if (found := re.search(r"http://[\d.:]+", line)))
             with httpx.Client(transport=httpx.HTTPTransport(retries=8), timeout=60) as client:
                 order = {"id": "7", "customer": "cus_good", "email": "ann@example.org", "cents": 1200}
                 assert client.post(f"{url}/orders", json=order).status_code == 202
-            assert any("mail-stored 7 receipt" in line for line in process.stdout)
+            assert any("mail-stored 7 receipt" in line for line in lines)
         finally:
             process.terminate()
-            process.communicate()
+            shutdown, _ = process.communicate()
+    check_no_mistakes(shutdown)
