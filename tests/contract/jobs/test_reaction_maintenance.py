@@ -288,6 +288,47 @@ def test_effects_and_new_events_inherit_the_trace_ids(site: Site, is_async: bool
         assert [each.values.get("correlation_id") for each in site.logger.named(name)] == ["7", None]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_descendants_inherit_the_trace_ids_while_the_event_exists(site: Site, is_async: bool, is_erased: bool) -> None:
+    app = site.deploy(events=Joined | Left)
+
+    @app.effect
+    def leave(stream: str) -> None:
+        app.journal.append(stream, Left("banned"), op_id="leave")
+
+    def remove(stream: str) -> None:
+        app.wait_for("approval")
+        leave(stream)
+
+    async def remove_async(stream: str) -> None:
+        await app.wait_for_async("approval")
+        leave(stream)
+
+    grandchild: Any = app.handler(remove_async) if is_async else app.handler(remove)
+
+    @app.handler
+    def review() -> None:
+        leave("child")
+        grandchild.submit("grandchild", id="grandchild")
+
+    @app.reaction(Joined)
+    def ban(event: Committed[Joined]) -> None:
+        review.submit(id="child")
+
+    ids = {"correlation_id": "7", "traceparent": "00-ab-cd-01"}
+    app.journal.append("user/1", Joined("ann"), op_id="join", metadata=ids | {"from": "home"})
+    site.recover()
+    if is_erased:
+        site.admin.erase_stream("user/1", **BY)
+    grandchild.job("grandchild").deliver("approval")
+    grandchild.submit("unrelated", id="unrelated").deliver("approval")
+    site.recover()
+
+    found = {each.stream: each.metadata for each in app.journal.read(types=Left)}
+    assert found == {"child": ids, "grandchild": {} if is_erased else ids, "unrelated": {}}
+
+
 def test_erasure_finds_the_copy_of_a_compacted_event_with_a_long_id(site: Site) -> None:
     deploy(site, "welcome")
     event = site.app.journal.append("user/1", Joined("ann@example.org"), op_id="x" * 4096)

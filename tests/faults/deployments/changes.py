@@ -293,6 +293,7 @@ HURRIED = [
 ]
 
 SAFE = [
+    Change("Patched sleep", WORKS, {PACK: f'{PACK}\n    if app.patched("pause"):\n        app.sleep("pause", 1)'}),
     Change("New tag for a renamed field", WORKS, REBATE | NEW_TAG | upcast("placed", converter())),
     Change("New tag for an added field", WORKS, USED_COUPON | NEW_TAG | upcast("placed", converter())),
     Change(

@@ -122,6 +122,49 @@ def test_blocking_worker_warns_only_when_it_runs_an_async_handler(app: App, capl
     assert "use worker_async()" in warning
 
 
+@pytest.mark.parametrize("method", ["recover", "worker"])
+def test_blocking_call_on_a_running_loop_warns_before_any_job_is_due(
+    app: App, caplog: pytest.LogCaptureFixture, method: str
+) -> None:
+    @app.handler
+    async def greet() -> None: ...
+
+    def start() -> None:
+        if method == "recover":
+            app.recover()
+        else:
+            with app.worker():
+                pass
+
+    async def main() -> None:
+        start()
+        start()
+
+    start()
+    assert not logged(caplog, "event_loops_mixed")
+    asyncio.run(main())
+
+    (warning,) = logged(caplog, "event_loops_mixed")
+    assert f"use {method}_async()" in warning
+
+
+def test_plain_handlers_may_be_run_from_a_running_loop(app: App, caplog: pytest.LogCaptureFixture) -> None:
+    @app.handler
+    def count() -> None: ...
+
+    async def greet() -> None: ...
+
+    async def main() -> None:
+        count.submit(id="1")
+        assert app.recover().completed == 1
+        app.handler(greet)
+        with app.worker(handlers=[count]):
+            await count.submit(id="2").result_async()
+
+    asyncio.run(main())
+    assert not logged(caplog, "event_loops_mixed")
+
+
 def test_async_forms_share_one_loop(app: App, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     guests = async_read_model(app, tmp_path)
 
