@@ -1,0 +1,1 @@
+"""The first year of a subscription service. Start with `test_year.py`."""
