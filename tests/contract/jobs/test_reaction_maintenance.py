@@ -10,11 +10,13 @@ from typing import Any
 import pytest
 
 from journal import Committed, Refused, Transaction
+from journal._core.jobs.model.reactions import read_root_metadata
 from journal._core.jobs.queue import relay
 from journal._core.log.cursors import cursor_key
+from journal._storage.lmdb.format import log_key
 from journal._store import Pending, Write
 from journal.errors import InvalidCompactionError, JobConflictError
-from tests.support import cli
+from tests.support import cli, lmdb_files
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.service import BY, Site, status
@@ -327,6 +329,76 @@ def test_descendants_inherit_the_trace_ids_while_the_event_exists(site: Site, is
 
     found = {each.stream: each.metadata for each in app.journal.read(types=Left)}
     assert found == {"child": ids, "grandchild": {} if is_erased else ids, "unrelated": {}}
+
+
+def deploy_follow_up(site: Site, **options: Any) -> None:
+    """Deploy a reaction whose grandchild appends an event after 30 days, and store the event that starts it."""
+    app = site.deploy(events=Joined | Left, **options)
+
+    @app.handler
+    def expire() -> None:
+        app.sleep("trial", 30 * DAY)
+        app.journal.execute(leave)
+
+    def leave(tx: Transaction) -> None:
+        tx.append("trial", Left("expired"))
+
+    @app.handler
+    def begin_trial() -> None:
+        expire.submit(id="grandchild")
+
+    @app.reaction(Joined)
+    def welcome(event: Committed[Joined]) -> None:
+        begin_trial.submit(id="child")
+
+    app.journal.append("user/1", Joined("ann"), op_id="join", metadata={"correlation_id": "7"})
+
+
+def metadata_of_follow_up(site: Site) -> object:
+    site.recover(30 * DAY)
+    (event,) = site.app.journal.read("trial")
+    return event.metadata
+
+
+def test_descendant_keeps_its_trace_ids_beyond_the_retention(site: Site) -> None:
+    deploy_follow_up(site, retention=DAY, forget_after=DAY)
+    for _ in range(4):
+        site.recover(2 * DAY)
+
+    assert metadata_of_follow_up(site) == {"correlation_id": "7"}
+
+
+@pytest.mark.lmdb
+def test_descendant_inherits_the_trace_ids_after_a_restore(site: Site, tmp_path: Path) -> None:
+    deploy_follow_up(site)
+    site.app.journal.backup(tmp_path / "copy")
+
+    with site.app.override(tmp_path / "copy"):
+        site.app.journal.confirm_restored()
+        site.recover()
+
+        assert metadata_of_follow_up(site) == {"correlation_id": "7"}
+
+
+@pytest.mark.parametrize("damage", [b"garbage", None], ids=["corrupt", "missing"])
+def test_descendant_runs_if_its_root_is_damaged(tmp_path: Path, damage: bytes | None) -> None:
+    with contextlib.closing(Site(tmp_path / "journal")) as site:
+        deploy_follow_up(site)
+        site.recover()
+        (copy,) = site.app.journal.read("on/welcome")
+        site.admin.move_cursor("on/welcome", "end", **BY)  # Otherwise the cursor would stop at the damage.
+        site.close()
+        lmdb_files.write_rows(site.location, {log_key(copy.position): damage})
+        deploy_follow_up(site)
+
+        assert metadata_of_follow_up(site) == {}
+
+
+def test_root_that_is_not_a_copy_has_no_trace_ids(site: Site) -> None:
+    """A restore can make any record the root of an enqueued job."""
+    stray = site.app.journal.append("on/welcome", 1, op_id="stray")
+
+    assert read_root_metadata(site.app.journal._handle.ctx.store, stray.position) == {}
 
 
 def test_erasure_finds_the_copy_of_a_compacted_event_with_a_long_id(site: Site) -> None:

@@ -22,6 +22,7 @@ from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, cre
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship, scoped_session, sessionmaker
 
 from journal import App, Committed, Retry
+from journal.errors import InvalidOperationError
 from tests.support import carts, postgres
 from tests.support.platforms import needs_signals
 from tests.support.threads import wait_until
@@ -568,3 +569,24 @@ def test_transaction_to_which_a_scoped_session_is_bound_stays_open(app: App, on_
         app.recover()
         app.recover()  # This finds nothing to do, and rolls back its own work.
     assert on_postgres.rows() == [1]
+
+
+def test_higher_async_version_deletes_nothing_if_an_event_is_unreadable(tmp_path: Path) -> None:
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/db", poolclass=NullPool)
+    reset = ["DROP TABLE IF EXISTS seen", "CREATE TABLE seen (id)"]
+
+    async def seen(db: Any, event: Committed) -> None:
+        await db.exec_driver_sql("INSERT INTO seen VALUES (?)", (event.op_id,))
+
+    with contextlib.closing(App(tmp_path / "journal")) as app:
+        app.journal.append("till", 1, op_id="number")
+        app.journal.append("till", "one", op_id="text")
+        app.read_model(engine.connect, reset=reset)(seen).rebuild()
+
+    with contextlib.closing(App(tmp_path / "journal", events=int)) as app:
+        app.read_model(engine.connect, reset=reset, version=2)(seen)
+        with pytest.raises(InvalidOperationError, match="'seen' is unchanged"):
+            asyncio.run(app.recover_async())
+
+    with contextlib.closing(sqlite3.connect(tmp_path / "db")) as db:
+        assert db.execute("SELECT id FROM seen").fetchall() == [("number",), ("text",)]
