@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import stripe
 from fastapi import FastAPI, HTTPException
@@ -263,6 +264,9 @@ if RELEASE >= Release.PLANS:
 
 
 # Read models
+
+# Only for the test: its short history would fit in one transaction, so no table would ever be partly built.
+mock.patch("journal._core.consumers.pages.Pager._size", return_value=4).start()
 
 tables = metadata_of(RELEASE).tables
 read_model_engine = create_engine(os.environ["DATABASE_URL"])
