@@ -38,8 +38,8 @@ def commit_unsent(ctx: Context, encoded_key: bytes) -> Steps[None]:
 def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
     """Return the decision that commits a record which `postpone` queued.
 
-    If the intent is still open, the record ends it. If a failover lost the intent of a successful run, both are written.
-    Otherwise a run's outcome or a withdrawal is added to the history as `LATE`, unless it is already recorded.
+    If the intent is still open, the record ends it. If a failover lost the intent of a successful run, both are
+    written. Otherwise a run's outcome or a withdrawal is added to the history as `LATE`, unless it is already recorded.
     """
     intent, ending = unsent
 

@@ -38,7 +38,7 @@ class Folder:
         self.stream = stream
 
     def start(self, name: Literal["initial", "upgrade"], *arguments: object) -> bytes:
-        """Return the result of a function of the reducer as JSON. `apply` gets only its copy, so it may be converted."""
+        """Return the result of a reducer's function as JSON. `apply` gets only its copy, so it may be converted."""
         subject = (self.stream, "", None)
         value = self.hooks.call(subject, name, getattr(self.reducer, name), *arguments)
         return self._dump(subject, name, value)[0]

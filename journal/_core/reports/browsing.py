@@ -69,7 +69,7 @@ def find_event(reader: Reader, stream: str, op_id: str) -> list[Event]:
 
 
 def _find_storing_job(reader: Reader, position: int) -> JobRecord | None:
-    """Return the job whose command has stored an event. Its step and call follow the events, and are sought in one page."""
+    """Return the job whose command stored an event. Its step and call are sought in the page after the event."""
     for step, call in pairwise(reader.read_log(position, _store.PAGE_RECORDS)):
         if isinstance(step.record, StepRecord) and isinstance(call.record, CallRecord) and call.record.is_command:
             if step.record.key == call.record.key and step.record.value != ERASED and position in event_positions(step):
@@ -80,7 +80,7 @@ def _find_storing_job(reader: Reader, position: int) -> JobRecord | None:
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
-    """Yield the stream and position of each event with an ID. There is no index, so each page of streams takes three reads."""
+    """Yield the stream and position of each event with an ID. Each page of streams takes three reads."""
     rows = islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), streams_max)
     while names := [row.key[1:].decode() for row in islice(rows, _store.PAGE_RECORDS)]:
         keys = [_store.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]

@@ -86,7 +86,7 @@ def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader,
 
 
 def mark_behind(find_lacking: Callable[[RequiredTags], list[bytes]], at: int, reader: Reader, _: object) -> Write:
-    """Return the write that marks the tags which a writer lacks as behind. Its answer has the remaining required tags."""
+    """Return the write that marks a writer's missing tags as behind. Its answer has the remaining required tags."""
     required = required_of(reader.get([TAG_COMPLETE])[0])
     lacking = find_lacking(required)
     if not lacking:  # Another writer has marked them.
