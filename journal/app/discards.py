@@ -46,7 +46,7 @@ class Branch:
             child.discard()
 
     def discard_deferred(self) -> None:
-        """Note that a task's result is discarded, if its cancellation waits for its call or for that of an inner task."""
+        """Note that a task's result is discarded, if its cancellation waits for its call or that of an inner task."""
         if not self.is_asked_to_stop:
             return
         if self._last is not None:

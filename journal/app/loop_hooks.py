@@ -88,7 +88,10 @@ class _Hooks:
         return task
 
     def get_task_factory(self) -> Any:
-        """Return `None` in a handler, whose tasks use no factory. AnyIO avoids `create_task` if it finds an eager one."""
+        """Return `None` in a handler, whose tasks use no factory.
+
+        AnyIO avoids `create_task` if it finds an eager one.
+        """
         return None if handler_tasks() else self._get_task_factory()
 
     def call_at(self, when: float, callback: Any, *args: Any, **options: Any) -> Any:

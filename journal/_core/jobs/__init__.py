@@ -9,8 +9,8 @@ Each folder imports only from those below it:
     limits    concurrency and rate limits, and pauses
     model     declarations, the state machine, and reading
 
-A job's state is its last `JobRecord`. Every change is a transition of `model.states`, which appends a record and conflicts
-if the job has changed since it was read. `journal._format.job_index` derives these tables from the records:
+A job's state is its last `JobRecord`. Every change is a transition of `model.states`, which appends a record and
+conflicts if the job has changed since it was read. `journal._format.job_index` derives these tables from the records:
 
     JOBS, JOB_STATUSES, FINISH_TIMES    every recorded job: by identity, by status, and by the time it finished
     READY                               the jobs that a worker may claim, in the order in which it should

@@ -48,7 +48,7 @@ def stop_signals(shutdown_seconds: float) -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def default_logging() -> Iterator[None]:
-    """Write the info lines that a restore needs to stderr, unless the application has set a handler or level for them."""
+    """Write the info lines that a restore needs to stderr, unless the application has set their handler or level."""
     logger = logging.getLogger("journal")
     with contextlib.ExitStack() as stack:
         if not logger.hasHandlers() and logger.level == logging.NOTSET and logging.root.level == logging.WARNING:

@@ -1,9 +1,9 @@
 """Changing many jobs, a batch per commit, in an order in which no change lets another of these jobs start.
 
 A job comes before those whose end would release it: the first job of its group, and the jobs that it waits for. So the
-loop can be interrupted after any commit, and a job that cleans up can end at any time. The running jobs are last, because
-their end frees their slots in limits. No order suits jobs that wait for each other in a circle, so their waits are first
-replaced by timers.
+loop can be interrupted after any commit, and a job that cleans up can end at any time. The running jobs are last,
+because their end frees their slots in limits. No order suits jobs that wait for each other in a circle, so their waits
+are first replaced by timers.
 """
 
 from __future__ import annotations

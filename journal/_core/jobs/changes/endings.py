@@ -29,7 +29,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
         used_values: The positions of the delivered values that cannot end a wait. See `Inbox.used`.
         has_used_reservations: Whether the execution made the limited call for which the job was woken, or has left
             it to another worker. Otherwise the room that was reserved for that call is freed.
-        restored_at: As in `Write`. If a failover has lost commits, the ending is refused, and `rescue` releases the job.
+        restored_at: As in `Write`. If a failover has lost commits, the ending is refused and `rescue` releases the job.
         new_wait: The first record of the wait at which the execution has ended, if it is not stored yet.
         is_unstarted: Whether the job counts as new again, because it has made no call and may not begin yet.
     """
@@ -79,7 +79,10 @@ def release(job: JobRecord) -> Ending:
 
 
 def death(job: JobRecord, retry: Retry, error: str) -> Ending:
-    """Return the ending of an execution whose process died. It counts as a failure only if the job was running alone."""
+    """Return the ending of an execution whose process died.
+
+    It counts as a failure only if the job was running alone.
+    """
     deaths = job.deaths + 1
     failures = job.failures
     was_running_alone = job.deaths >= keys.DEATHS_BEFORE_ISOLATION

@@ -1,7 +1,7 @@
 """Taking and freeing slots without a `Decision`, so that the workers under a limit with room share no row.
 
-An effect guesses the number of a free slot in each of its counts. Its intent puts those rows, and conflicts if one exists
-or if a count has a record. A wrong guess therefore costs only time.
+An effect guesses the number of a free slot in each of its counts. Its intent puts those rows, and conflicts if one
+exists or if a count has a record. A wrong guess therefore costs only time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from journal._store import Pending, SpaceClass, Write, encode, key_range, pack_u
 _VIEW_SECONDS: Final = 1.0
 """How soon a process notices the slots above its own concurrency, which a process with a higher one has taken."""
 _OFFER_SECONDS: Final = 0.5
-"""How often a process with waiting calls leaves a slot free for one poll. Other processes would otherwise rarely get one."""
+"""How often a process with waiting calls leaves a slot free for one poll.
+
+Other processes would otherwise rarely get one.
+"""
 _SLOTS_MAX: Final = 10_000
 """Bounds the read of a limit's slots. If more are in use, calls do not guess."""
 

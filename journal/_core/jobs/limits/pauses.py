@@ -1,4 +1,7 @@
-"""Pausing and resuming handlers and effects. Every claim and every intent of an app conflicts while there is a pause."""
+"""Pausing and resuming handlers and effects.
+
+Every claim and every intent of an app conflicts while there is a pause.
+"""
 
 from __future__ import annotations
 

@@ -26,7 +26,10 @@ def may_be_inherited(job: JobRecord) -> bool:
 
 
 def read_family(reader: Reader, job: JobRecord) -> str:
-    """Return a job's family, even if it is not stored. If the first job is unknown, the oldest known ancestor starts it."""
+    """Return a job's family, even if it is not stored.
+
+    If the first job is unknown, the oldest known ancestor starts it.
+    """
     has_root = 0 < job.root < job.operation  # Version 0.7 let an enqueuer supply any position.
     if has_root and (family := _read_family_of_root(reader, job)):
         return family

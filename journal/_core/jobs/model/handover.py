@@ -1,7 +1,7 @@
 """Chooses another worker for a job that this worker's code cannot read or replay, as during a deployment.
 
-A worker *hands over* a job by releasing it with an assignee. It adds a *try* to the job's `required_declarations`, which
-otherwise only parked jobs use. No worker is chosen twice for one problem, so the job cannot move forever.
+A worker *hands over* a job by releasing it with an assignee. It adds a *try* to the job's `required_declarations`,
+which otherwise only parked jobs use. No worker is chosen twice for one problem, so the job cannot move forever.
 The tries are forgotten once an execution ends in any other way.
 """
 

@@ -131,7 +131,10 @@ def _place_of(job: JobRecord, *, is_behind: bool) -> Place:
 
 
 def notify(row: Row[JobRecord], at: int, *, is_urgent: bool = True) -> Write:
-    """Return the write for a job whose topic has changed. Inside `wait_all`, a worker checks the other sources first."""
+    """Return the write for a job whose topic has changed.
+
+    Inside `wait_all`, a worker checks the other sources first.
+    """
     if row.record.gather:
         return change(row, "notify", at, topics=())
     if is_urgent or not row.record.yields_for:

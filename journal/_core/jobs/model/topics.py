@@ -137,7 +137,7 @@ def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]
 
 
 def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:
-    """Return whether one of the jobs in `topics` has finished, or one of the messages has a value that is not in `used`."""
+    """Return whether a job in `topics` has finished, or a message there has a value that is not in `used`."""
     for name in event_names(topics):
         if any(position not in used for position in _locate_values(reader, keys.events_prefix(job, name)).values()):
             return True

@@ -37,7 +37,10 @@ class DirectClaim:
         self._guards: dict[bytes, int] = {}
 
     def add_all(self, handlers: Mapping[str, HandlerSpec]) -> bool:
-        """Add the new jobs of some handlers, given by stream. Return whether there are any, and all can start at once."""
+        """Add the new jobs of some handlers, given by stream.
+
+        Return whether there are any, and all can start at once.
+        """
         for copy in self._relayed.copies():
             if copy.stream in handlers and not self._add(handlers[copy.stream], copy):
                 return False
@@ -88,7 +91,10 @@ class DirectClaim:
         return self._write(positions)
 
     def _write(self, positions: list[int]) -> Write:
-        """Return the claims and the handlers' cursors, for the copies at some positions. Each claim guards its position."""
+        """Return the claims and the handlers' cursors, for the copies at some positions.
+
+        Each claim guards its position.
+        """
         claims, cursors = [], {}
         for job, position in zip(self._jobs.values(), positions, strict=True):
             row = Row(b"", 0, replace(job.prepared.row.record, operation=position))

@@ -49,7 +49,7 @@ class Share(msgspec.Struct, frozen=True):
         return self.rank_of(job) == self.rank
 
     def surplus(self, rows: list[Row[JobRecord]]) -> list[Row[JobRecord]]:
-        """Return this worker's part of the others' jobs that they will not claim in their next two rounds, last first."""
+        """Return this worker's part of the jobs that others will not claim in their next two rounds, last first."""
         seen: Counter[int] = Counter()
         surplus = []
         for row in rows:
@@ -113,7 +113,10 @@ class Lane:
         self.fill(fresh, share, basis, has_more=len(rows) == PAGE_JOBS * share.workers)
 
     def drop_claimed(self, count: int) -> Steps[None]:
-        """Check the first `count` jobs just before they are claimed. One read is cheaper than a commit that conflicts."""
+        """Check the first `count` jobs just before they are claimed.
+
+        One read is cheaper than a commit that conflicts.
+        """
         first = [self.jobs.popleft() for _ in range(min(count, len(self.jobs)))]
         wanted = [JOBS + keys.key_of(row.record) for row in first]
         found = yield Read(lambda reader: reader.get(wanted), basis=set())
@@ -157,7 +160,8 @@ class Backlog(Lane):
     """The new jobs of a handler that needs no intake. They are claimed straight from the log.
 
     The handler's cursor follows a page at a time, past the jobs that are known to have a record.
-    `last_cursors` has the cursor that this worker last saved for each handler. It outlasts the lane, and is only a hint.
+    `last_cursors` has the cursor that this worker last saved for each handler. It outlasts the lane, and is only a
+    hint.
     """
 
     def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float], last_cursors: dict[str, int]) -> None:
@@ -230,7 +234,10 @@ class Backlog(Lane):
         self.is_contended = share.workers > 1 and (page.is_last or not own)
 
     def _last_jobs_of_others(self, rows: list[Row[JobRecord]], share: Share) -> list[Row[JobRecord]]:
-        """Choose among the jobs at the end of the backlog. After a drain, their workers are about to claim the first."""
+        """Choose among the jobs at the end of the backlog.
+
+        After a drain, their workers are about to claim the first.
+        """
         if not rows or not self._is_draining:
             return rows
         if self._monotonic() < self._oldest[1] + _STALLED_SECONDS:

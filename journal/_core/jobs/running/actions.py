@@ -1,6 +1,8 @@
-"""A handler's calls of `Job.deliver`, `Job.cancel` and `Job.retry`. A replay gets the recorded answer, and does not act.
+"""A handler's calls of `Job.deliver`, `Job.cancel` and `Job.retry`.
 
-A call is identified by its target, by the name and the ID of a delivered value, and by the number of such calls before it.
+A replay gets the recorded answer, and does not act.
+A call is identified by its target, by the name and the ID of a delivered value, and by the number of such calls before
+it.
 """
 
 from __future__ import annotations

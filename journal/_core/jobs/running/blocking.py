@@ -122,7 +122,10 @@ def _unused_keys(execution: Execution) -> tuple[bytes, ...]:
 
 
 def _wake_conditions(waits: list[Wait]) -> dict[str, Any]:
-    """Return the fields of an `Ending` that wake the job once any wait is over. `waits` has the earliest deadline first."""
+    """Return the fields of an `Ending` that wake the job once any wait is over.
+
+    `waits` has the earliest deadline first.
+    """
     limited = [wait for wait in waits if wait.reason == "limit"]
     awaited_limits = {wait.awaited_limits for wait in limited}
     return {

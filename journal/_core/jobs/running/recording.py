@@ -61,8 +61,9 @@ class Recorder:
     def record_all(
         self, updates: Sequence[Update], write: Write | None = None, extra: Decision | None = None
     ) -> Steps[Receipt | Conflict]:
-        """Commit `write`, the updates and `extra` atomically. A receipt has only `write`, and the updates never conflict.
+        """Commit `write`, the updates and `extra` atomically.
 
+        A receipt has only `write`, and the updates never conflict.
         `extra` may raise to reject the whole write.
         """
         write = write or Write()
@@ -187,7 +188,10 @@ class JobRecorder(Recorder):
         return combine([super().build(updates), guard])
 
     def note_result(self, own: Write, result: Receipt | Conflict) -> None:
-        """First check the claim. After a receipt, only the next check raises, because the caller may have an intent to end."""
+        """First check the claim.
+
+        After a receipt, only the next check raises, because the caller may have an intent to end.
+        """
         if isinstance(result, Conflict):
             self._check_claim(result.rows.get(JOBS + self._key, self.claim))
         else:

@@ -1,6 +1,7 @@
 """The stored form of the exception with which a job's command was refused.
 
-It is kept among the call's arguments, so that it is erased with them. Loading it imports nothing and calls no `__init__`.
+It is kept among the call's arguments, so that it is erased with them. Loading it imports nothing and calls no
+`__init__`.
 """
 
 from __future__ import annotations

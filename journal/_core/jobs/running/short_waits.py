@@ -1,7 +1,8 @@
 """Waiting in the process for a limit whose calls end quickly.
 
-A suspended job has to be woken, claimed and replayed while its slot in the limit stays empty. So an effect first waits in
-a line that only its process knows. Once any job is in the stored line, the calls here follow it and keep their places.
+A suspended job has to be woken, claimed and replayed while its slot in the limit stays empty. So an effect first waits
+in a line that only its process knows. Once any job is in the stored line, the calls here follow it and keep their
+places.
 """
 
 from __future__ import annotations

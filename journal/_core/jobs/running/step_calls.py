@@ -119,5 +119,8 @@ class StepInJob(CallInJob[StepCall]):
         return result
 
     def may_cancel(self) -> bool:
-        """Return whether the cancellation of the call stops its coroutine. It does not if the job is being suspended."""
+        """Return whether the cancellation of the call stops its coroutine.
+
+        It does not if the job is being suspended.
+        """
         return not self.execution.endings and not self.execution.is_stopping()

@@ -8,7 +8,8 @@
     lookups      finds the effects that a worker has to look up or resend
     read_models  decides where a read model continues, and moves its cursor
 
-A duty is a generator that handles a bounded batch. It runs under `states.sweep`, so the worker sees what it has written.
+A duty is a generator that handles a bounded batch. It runs under `states.sweep`, so the worker sees what it has
+written.
 To add one, add a module here, and a line to `Services.listing` in `journal.app.worker.services`. That list shows
 everything that a worker does besides running jobs, and how often.
 """
