@@ -15,12 +15,12 @@ _GAP_END_MAX: Final = 8 * 10**15
 """The year 2223 in microseconds. It leaves room below 2**53, up to which JavaScript's numbers are exact."""
 
 
-def decide_gap(mark: RestoredRow, at: int, reader: Reader, _: object) -> Write:
+def decide_gap(restore: RestoredRow, at: int, reader: Reader, _: object) -> Write:
     """Return the write that appends the gap of a restore, unless another process has done so."""
     head = reader.head()
-    if not mark.lacks_gap(head):
+    if not restore.lacks_gap(head):
         return Write()
-    gap = GapRecord(head + 1, _gap_end(head), at, mark.head)
+    gap = GapRecord(head + 1, _gap_end(head), at, restore.head)
     return Write(records=[gap], space_class=SpaceClass.CLEANUP)
 
 

@@ -32,21 +32,21 @@ def adding(reader: _store.Reader, group: bytes, function: str) -> tuple[bytes, b
     return key, _store.encode(sorted({*_functions(listed), function}))
 
 
-def subject_of(group: bytes, function: str) -> bytes:
-    """Return the subject that ends when a function is added to a group's list."""
+def blocker_of(group: bytes, function: str) -> bytes:
+    """Return the blocker that ends when a function is added to a group's list."""
     return group + digest(function.encode())
 
 
-def group_of(subject: bytes) -> bytes | None:
-    """Return the group of a result of `subject_of`, or `None` for any other subject."""
-    names_function = subject.startswith(_store.LOST_GROUPS) and len(subject) > _GROUP_BYTES
-    return subject[:_GROUP_BYTES] if names_function else None
+def group_of(blocker: bytes) -> bytes | None:
+    """Return the group of a result of `blocker_of`, or `None` for any other blocker."""
+    names_function = blocker.startswith(_store.LOST_GROUPS) and len(blocker) > _GROUP_BYTES
+    return blocker[:_GROUP_BYTES] if names_function else None
 
 
-def ended_subjects(reader: _store.Reader, group: bytes) -> list[bytes]:
-    """Return the subjects of the functions in a group's list."""
+def ended_blockers(reader: _store.Reader, group: bytes) -> list[bytes]:
+    """Return the blockers of the functions in a group's list."""
     (listed,) = reader.get([_list_key(group)])
-    return [subject_of(group, function) for function in _functions(listed)]
+    return [blocker_of(group, function) for function in _functions(listed)]
 
 
 def _list_key(group: bytes) -> bytes:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from journal._codec.exactness import check_exact, check_no_constants, check_unshared
 from journal._codec.payloads import ValueRejectedError
-from journal._core.log.hooks import Aggregate, Hooks, State, Subject, invalid_operation
+from journal._core.log.hooks import Aggregate, EventRef, Hooks, State, invalid_operation
 from journal._core.log.schemas import decode_envelopes
 from journal._format.records import OperationRecord
 from journal._support.sizes import VALUE_BYTES_MAX
@@ -39,29 +39,29 @@ class Folder:
 
     def start(self, name: Literal["initial", "upgrade"], *arguments: object) -> bytes:
         """Return the result of a reducer's function as JSON. `apply` gets only its copy, so it may be converted."""
-        subject = (self.stream, "", None)
-        value = self.hooks.call(subject, name, getattr(self.reducer, name), *arguments)
-        return self._dump(subject, name, value)[0]
+        ref = (self.stream, "", None)
+        value = self.hooks.call(ref, name, getattr(self.reducer, name), *arguments)
+        return self._dump(ref, name, value)[0]
 
-    def apply(self, subject: Subject, value: Any, data: Any, source: OperationRecord | Committed, sequence: int) -> Any:
+    def apply(self, ref: EventRef, value: Any, data: Any, source: OperationRecord | Committed, sequence: int) -> Any:
         """Return the unchecked result of `apply` for the event `source`, whose decoded payload is `data`."""
         event = Envelope(data, sequence, source.op_id, source.actor, source.at) if self.reducer.envelope else data
-        return self.hooks.call(subject, "apply", self.reducer.apply, value, event)
+        return self.hooks.call(ref, "apply", self.reducer.apply, value, event)
 
     def apply_checked(
-        self, state: State, subject: Subject, source: OperationRecord | Committed, data: Any, decode: Callable[[], Any]
+        self, state: State, ref: EventRef, source: OperationRecord | Committed, data: Any, decode: Callable[[], Any]
     ) -> bytes:
         """Return the JSON of the next state, after all checks of an append. `decode` returns another copy of `data`."""
         sequence = state.sequence + 1
 
         def repeat() -> Any:
-            return self.apply(subject, self.codec.load(state.json), decode(), source, sequence)
+            return self.apply(ref, self.codec.load(state.json), decode(), source, sequence)
 
-        return self.encode(subject, self.apply(subject, self.codec.load(state.json), data, source, sequence), repeat)
+        return self.encode(ref, self.apply(ref, self.codec.load(state.json), data, source, sequence), repeat)
 
-    def encode(self, subject: Subject, value: Any, repeat: Callable[[], Any] | None = None) -> bytes:
+    def encode(self, ref: EventRef, value: Any, repeat: Callable[[], Any] | None = None) -> bytes:
         """Check a result of `apply`, and return its JSON. `repeat` computes it again, which reveals its constants."""
-        json, copy = self._dump(subject, "apply", value)
+        json, copy = self._dump(ref, "apply", value)
         if self.reducer.copy:
             return json
         try:
@@ -71,14 +71,14 @@ class Folder:
                 check_no_constants(mutable_paths, repeat())
         except ValueRejectedError as error:
             reason = f"apply returned a state that needs a copy: {error}, or remove copy=False"
-            raise invalid_operation(subject, reason) from error
+            raise invalid_operation(ref, reason) from error
         return json
 
-    def _dump(self, subject: Subject, name: str, value: Any) -> tuple[bytes, Any]:
+    def _dump(self, ref: EventRef, name: str, value: Any) -> tuple[bytes, Any]:
         try:
             return self.codec.dump(value, VALUE_BYTES_MAX)
         except ValueRejectedError as error:
-            raise invalid_operation(subject, f"{name} returned a state that cannot be stored: {error}") from error
+            raise invalid_operation(ref, f"{name} returned a state that cannot be stored: {error}") from error
 
 
 class Replay:
@@ -112,50 +112,50 @@ class Replay:
         events = decoded or decode_envelopes(operations)
         value = folder.codec.load(self.state.json) if self.sequence == self.state.sequence else self._value
         for event in events:
-            subject = self._advance(event)
+            ref = self._advance(event)
             data = event.data if decoded else schema.decode_operation(event).data
-            value = folder.apply(subject, value, data, event, event.sequence)
+            value = folder.apply(ref, value, data, event, event.sequence)
             if event.sequence >= self._through:
-                self._keep(event, folder.encode(subject, value))
+                self._keep(event, folder.encode(ref, value))
             elif folder.reducer.copy:
-                value = self._copy(subject, value)
+                value = self._copy(ref, value)
         self._value = value
         return events[-1].position
 
     def _add_checked(self, envelopes: list[Committed]) -> int:
         for envelope in envelopes:
-            subject = self._advance(envelope)
+            ref = self._advance(envelope)
             decode = partial(self._decode, envelope)
-            self._keep(envelope, self._folder.apply_checked(self.state, subject, envelope, decode(), decode))
+            self._keep(envelope, self._folder.apply_checked(self.state, ref, envelope, decode(), decode))
             if not self._folder.reducer.copy:
-                self._check_without_copies(subject, envelope)
+                self._check_without_copies(ref, envelope)
         return self.state.position
 
-    def _check_without_copies(self, subject: Subject, envelope: Committed) -> None:
+    def _check_without_copies(self, ref: EventRef, envelope: Committed) -> None:
         """Apply an event to the previous result itself, and raise unless that gives `state`."""
         folder, fingerprint = self._folder, self._folder.hooks.schema.fingerprint
         is_first = envelope.sequence == self._start.sequence + 1
         previous = folder.codec.load(self._start.json) if is_first else self._value
-        self._value = folder.apply(subject, previous, self._decode(envelope), envelope, envelope.sequence)
-        json = folder.encode(subject, self._value)
+        self._value = folder.apply(ref, previous, self._decode(envelope), envelope, envelope.sequence)
+        json = folder.encode(ref, self._value)
         if json == self.state.json:
             return
         # Equal states can have different JSON, because a set has no fixed order.
         if fingerprint(folder.codec.load(json)) != fingerprint(folder.codec.load(self.state.json)):
             reason = "apply returns another state if it does not get a copy of the previous one; remove copy=False"
-            raise invalid_operation(subject, reason)
+            raise invalid_operation(ref, reason)
 
     def _decode(self, envelope: Committed) -> Any:
         return self._folder.hooks.schema.decode_operation(envelope).data
 
-    def _advance(self, event: Committed) -> Subject:
+    def _advance(self, event: Committed) -> EventRef:
         """Check that an event is the next one, and count it."""
         self.sequence += 1
         if event.repeated or event.epoch != self.state.epoch or event.sequence != self.sequence:
             raise CorruptRecordError(event.position, f"event {self.sequence} is missing", stream=self._folder.stream)
         return self._folder.stream, event.op_id, event.position
 
-    def _copy(self, subject: Subject, value: Any) -> Any:
+    def _copy(self, ref: EventRef, value: Any) -> Any:
         """Return a result of `apply` as it would read back. Most of the time of that goes into the comparison."""
         codec = self._folder.codec
         if self.sequence % _COMPARE_EVERY and (json := codec.dump_unchecked(value, VALUE_BYTES_MAX)) is not None:
@@ -163,7 +163,7 @@ class Replay:
                 return codec.load(json)
             except Exception:  # noqa: BLE001, S110 - `encode` converts the value or reports the problem
                 pass
-        return codec.load(self._folder.encode(subject, value))
+        return codec.load(self._folder.encode(ref, value))
 
     def _keep(self, event: Committed, json: bytes) -> None:
         self.state = replace(self.state, sequence=event.sequence, position=event.position, json=json)

@@ -139,9 +139,9 @@ def job_page(reader: Store, selection: JobSelection, after: Any, limit: Any) -> 
 
 
 def _parse_place(after: Any) -> Place:
-    mark, separator, handler = str(after).partition(":")
-    if separator and re.fullmatch(r"([0-9a-f]{2}){8,512}", mark):
-        return bytes.fromhex(mark), handler
+    sort_key, separator, handler = str(after).partition(":")
+    if separator and re.fullmatch(r"([0-9a-f]{2}){8,512}", sort_key):
+        return bytes.fromhex(sort_key), handler
     raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
 
 
@@ -155,20 +155,20 @@ def _candidates(
     reader: Reader, selection: JobSelection, after: Place | None, page: int, *, oldest_first: bool = False
 ) -> Iterator[Found]:
     """Yield the jobs of the index that is likely to have the fewest, starting behind `after`."""
-    mark = after[0] if after else b""
+    sort_key = after[0] if after else b""
     if selection.op_id is not None:
         rows = reading.find_jobs(reader, [JobName(handler, selection.op_id) for handler in selection.handlers])
         return _merged([sorted(filter(None, rows), key=_place_of, reverse=True)], after)
     if selection.error or selection.group:
-        return _merged([_failing(reader, mark, page)], after)
+        return _merged([_failing(reader, sort_key, page)], after)
     if selection.parent is not None:
         prefix = keys.CHILDREN + selection.parent
-        children = scan_valid(reader, prefix + mark, prefix_end(prefix), page)
+        children = scan_valid(reader, prefix + sort_key, prefix_end(prefix), page)
         return _jobs_of(reader, selection, children, len(prefix), after, page)
     if list(selection.statuses) not in (["parked"], ["running"]):
         if selection.labels:
             prefix = _rarest_label(reader, selection.labels)
-            labelled = _back_from(reader, prefix, mark, page)
+            labelled = _back_from(reader, prefix, sort_key, page)
             if oldest_first:
                 labelled = scan_valid(reader, prefix, prefix_end(prefix), page)
             return _jobs_of(reader, selection, labelled, len(prefix), after, page)
@@ -179,17 +179,19 @@ def _candidates(
     sources = []
     for name, saved in selection.handlers.items():
         if "pending" in selection.statuses or "waiting" in selection.statuses:
-            sources.append(_backlog(reader, name, saved.stream, mark, page))
-        sources += [_back_from(reader, keys.status_prefix(status, name), mark, page) for status in selection.statuses]
+            sources.append(_backlog(reader, name, saved.stream, sort_key, page))
+        sources += [
+            _back_from(reader, keys.status_prefix(status, name), sort_key, page) for status in selection.statuses
+        ]
     return _merged(sources, after)
 
 
-def _back_from(reader: Reader, prefix: bytes, mark: bytes, page: int) -> Iterator[Row]:
-    """Yield the rows with a prefix in descending order, starting with those whose keys continue with `mark`."""
-    return scan_valid_back(reader, prefix, prefix_end(prefix + mark), page)
+def _back_from(reader: Reader, prefix: bytes, sort_key: bytes, page: int) -> Iterator[Row]:
+    """Yield the rows with a prefix in descending order, starting with those whose keys continue with `sort_key`."""
+    return scan_valid_back(reader, prefix, prefix_end(prefix + sort_key), page)
 
 
-# Indexes in the order of the jobs' events. Each is read from the position in `mark`, newest first.
+# Indexes in the order of the jobs' events. Each is read from the position in `sort_key`, newest first.
 
 
 def _merged(sources: Iterable[Iterable[Row[JobRecord]]], after: Place | None) -> Iterator[Found]:
@@ -201,16 +203,16 @@ def _place_of(row: Row[JobRecord]) -> Place:
     return pack_u64(row.record.operation), row.record.handler
 
 
-def _failing(reader: Reader, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
+def _failing(reader: Reader, sort_key: bytes, page: int) -> Iterator[Row[JobRecord]]:
     """Yield the jobs that have an error. The index sorts the handlers of an event by the length of their names."""
-    for _, rows in groupby(_back_from(reader, keys.FAILING, mark, page), key=lambda row: row.record.operation):
+    for _, rows in groupby(_back_from(reader, keys.FAILING, sort_key, page), key=lambda row: row.record.operation):
         yield from sorted(rows, key=_place_of, reverse=True)
 
 
-def _backlog(reader: Reader, handler: str, stream: str, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
+def _backlog(reader: Reader, handler: str, stream: str, sort_key: bytes, page: int) -> Iterator[Row[JobRecord]]:
     """Yield the jobs that have no record. Pages grow from `page` events, because any number may have a record."""
     oldest = next(reading.unrecorded_jobs(reader, handler, stream, 1), None)
-    through = int.from_bytes(mark) or store.TIME_MAX
+    through = int.from_bytes(sort_key) or store.TIME_MAX
     while oldest and oldest.record.operation <= through:
         after = reader.last_operation(stream, through, skip=page)
         yield from reversed(list(reading.unrecorded_jobs(reader, handler, stream, page, after, through)))
@@ -276,13 +278,13 @@ def _jobs_of(
                 yield place, jobs[name] if name else None
 
 
-def _names_in(row: Row[Any], mark: bytes, handlers: dict[str, HandlerRow]) -> dict[Place, JobName | None]:
+def _names_in(row: Row[Any], sort_key: bytes, handlers: dict[str, HandlerRow]) -> dict[Place, JobName | None]:
     """Return the jobs that a row may stand for. A tombstone gets a place too, so that a page counts it as read."""
     record = row.record
     if isinstance(record, TombstoneRecord):
-        return {(mark, ""): None}
+        return {(sort_key, ""): None}
     return {
-        (mark, handler): JobName(handler, record.op_id, record.epoch, record.stream)
+        (sort_key, handler): JobName(handler, record.op_id, record.epoch, record.stream)
         for handler, saved in handlers.items()
         if saved.stream == record.stream and getattr(record, "handler", handler) == handler
     }

@@ -34,7 +34,7 @@ def wait_while_held(
     was_held = False
     while finding := (yield from _read_hold(execution, call, record, is_lookup=is_lookup)):
         was_held = True
-        topics = tuple(Topic.HOLD + subject for subject in finding.subjects)
+        topics = tuple(Topic.HOLD + blocker for blocker in finding.blockers)
         wait = Wait(reason="restored", topics=topics, hold=finding.hold, error=_explain(record, finding))
         yield from block(execution, open_call, wait)
     if was_held:  # Otherwise the call may be blocked by a limit.

@@ -130,10 +130,10 @@ class Recorder:
         """Log a failed attempt and pass it to the `on_error` hooks. Return the `CallRecord` fields that store it."""
         redact = self.app.ctx.redact
         fields = {"error": error_text(error, redact), "traceback": traceback_text(error, redact)}
-        subject: dict[str, Any] = {call.kind: call.name, "key": decode_key(call.key)}
+        identifiers: dict[str, Any] = {call.kind: call.name, "key": decode_key(call.key)}
         if self.claim is not None:
-            subject.update(handler=self.claim.record.handler, op_id=self.claim.record.op_id)
-        logged = subject | fields
+            identifiers.update(handler=self.claim.record.handler, op_id=self.claim.record.op_id)
+        logged = identifiers | fields
         if is_permanent:  # The application has declared that it expects this exception.
             del logged["traceback"]
         yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", logged)

@@ -41,7 +41,7 @@ def _decide(at: int, reader: Reader, _: object) -> Write:
             break
         if found:
             jobs = first_rows(reader, prefix, room)
-        else:  # No job can join later, because the commit that parks a job checks its subjects.
+        else:  # No job can join later, because the commit that parks a job checks its blockers.
             jobs = list(islice(_parked_by_rc1(reader, notice.removeprefix(HOLD_NOTICES)), room))
             if len(jobs) < room:
                 done.append((notice, None))
@@ -49,13 +49,13 @@ def _decide(at: int, reader: Reader, _: object) -> Write:
     return combine([*wakes, Write(rows=done)])
 
 
-def _parked_by_rc1(reader: Reader, subject: bytes) -> Iterator[Row[JobRecord]]:
+def _parked_by_rc1(reader: Reader, blocker: bytes) -> Iterator[Row[JobRecord]]:
     """Yield the jobs that are held at a released function, but wait only for the release of their whole family."""
-    group = releases.group_of(subject)
+    group = releases.group_of(blocker)
     if group is None:
         return
     prefix = waiters_prefix(Topic.HOLD + group)
     for row in store.scan_valid(reader, prefix, store.prefix_end(prefix)):
         hold = row.record.hold
-        if hold is not None and releases.subject_of(group, hold.name) == subject:
+        if hold is not None and releases.blocker_of(group, hold.name) == blocker:
             yield row

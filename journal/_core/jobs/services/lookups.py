@@ -22,8 +22,8 @@ def due_lookups(
 
     Skip effects in flight, and calls whose positions are in `executing`. None is due while a restore is unconfirmed.
     """
-    mark = yield from last_restore(ctx)
-    if mark is not None and not mark.confirmed_at:
+    restore = yield from last_restore(ctx)
+    if restore is not None and not restore.confirmed_at:
         return []
     found: list[Row[CallRecord]] = []
     start, now = b"", ctx.now()
