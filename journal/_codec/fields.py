@@ -38,7 +38,7 @@ def unread_paths(data: Any, decoded: Any, path: Path = ()) -> Iterator[Path]:
 
 
 def lacks_field(data: Any, decoded: Any, cls: type, key: str) -> bool:
-    """Return whether an instance of `cls`, at any depth, was decoded without a field. In an array, `key` is an index."""
+    """Return whether a `cls` instance, at any depth, was decoded without a field. In an array, `key` is an index."""
     if type(decoded) is cls:
         if type(data) is dict and key not in data:
             return True

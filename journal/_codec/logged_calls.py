@@ -1,4 +1,4 @@
-"""The keys of the rows that a restore keeps for logged calls. `_core.effects.lost_rows` describes and changes those rows.
+"""The keys of the rows that a restore keeps for logged calls. `_core.effects.lost_rows` describes and changes them.
 
 The migration writes them too, and it cannot import the core.
 """
@@ -57,7 +57,7 @@ def logged_key(effect: LostRow) -> Key | None:
 
 
 def jobs_of(effect: LostRow) -> list[str]:
-    """Return the digests of the jobs that have made a logged call. In the logs of 0.7, only the key may name the job."""
+    """Return the digests of the jobs that have made a logged call. In 0.7's logs, only the key may name the job."""
     jobs = set(effect.jobs)
     if job := _job_of(logged_key(effect)):
         jobs.add(job_digest(job))
@@ -106,7 +106,7 @@ def family_group(family: str) -> bytes:
 
 
 def equal_calls_groups(families: Iterable[str], key: Key | None) -> list[bytes]:
-    """Return the prefix of each family's group of calls with the function and the arguments of a key, if it has those."""
+    """Return the prefix of each family's group of calls with the function and arguments of a key, if it has those."""
     call = function_and_arguments(key)
     return [_group("equal", family, *call) for family in families] if call else []
 

@@ -1,7 +1,7 @@
 """The changes that turn the contents of a journal of format 7 (version 0.7) into those of format 8.
 
-Both stores apply the result of `convert` in the transaction that changes the format's number, while no other process can
-write. The records of the log stay as they are, so the current structs must decode them.
+Both stores apply the result of `convert` in the transaction that changes the format's number, while no other process
+can write. The records of the log stay as they are, so the current structs must decode them.
 
 An *obstacle* is an item that this version cannot continue safely. An operator has to settle it with version 0.7 first.
 """
@@ -133,8 +133,10 @@ _PASSED_ADVICE: Final = (
 )
 _HELD_ADVICE: Final = (
     "Calls that are held after a restore. Compare each one with the logged calls in `journal status PATH --full`, and "
-    "decide it. If it must not happen, first run `journal cancel PATH JOB --force --reason TEXT` for each job that makes "
-    "it, and then `journal resolve PATH KEY --not-performed held --reason TEXT`. That second command alone lets the call "
+    "decide it. If it must not happen, "
+    "first run `journal cancel PATH JOB --force --reason TEXT` for each job that makes "
+    "it, and then `journal resolve PATH KEY --not-performed held --reason TEXT`. "
+    "That second command alone lets the call "
     "run. If it has happened under another key, run `journal resolve PATH KEY --accepted RESULT --reason TEXT`"
 )
 
@@ -143,7 +145,7 @@ _OBSTACLES: Final[list[tuple[Callable[[Reader], Iterable[str]], str]]] = [
     (_passed_effects, _PASSED_ADVICE),
     (_held_calls, _HELD_ADVICE),
 ]
-"""For each kind of obstacle, a function that yields printable names, and a text that says what they are and what to do."""
+"""For each kind of obstacle, a function that yields printable names, and a text on what they are and what to do."""
 
 
 def _correct_snapshots(reader: Reader) -> Iterator[tuple[bytes, bytes]]:

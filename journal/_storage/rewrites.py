@@ -1,7 +1,7 @@
 """The rules for `Write.rewrites`, which all stores share.
 
-A pruned record without index rows merges into a pruned record that directly follows it, so a run of them takes the space
-of one. A tombstone has index rows, and so ends a run.
+A pruned record without index rows merges into a pruned record that directly follows it, so a run of them takes the
+space of one. A tombstone has index rows, and so ends a run.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ def plan_rewrites(rewrites: Rewrites, stored: dict[int, PrunedRecord], head: int
     Args:
         rewrites: As in `Write`.
         stored: By position, the pruned records whose ranges contain one of the `affected_positions`.
-        head: The last position of the log, or an earlier one. Nothing merges into the last record, so that LMDB can infer
-            its position if it is corrupt.
+        head: The last position of the log, or an earlier one. Nothing merges into the last record, so that LMDB can
+            infer its position if it is corrupt.
     """
     plan = RewritePlan()
     ends = sorted(stored)

@@ -120,7 +120,7 @@ class FileLock:
 
 
 class DirectoryLock:
-    """An exclusive lock on a directory, which can be renamed or removed meanwhile. `status` identifies the directory."""
+    """An exclusive lock on a directory, which can be renamed or removed meanwhile. `status` identifies it."""
 
     def __init__(self, path: str) -> None:
         if sys.platform == "win32":

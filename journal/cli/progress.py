@@ -14,9 +14,10 @@ from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, T
 
 @contextlib.contextmanager
 def progress(description: str, total: int | None = None, *, hidden: bool = False) -> Iterator[Callable[..., None]]:
-    """Show a progress bar on stderr, and yield a callback that takes the number of items done, and optionally the total.
+    """Show a progress bar on stderr, and yield a callback for the number of items done, and optionally the total.
 
-    The bar is also hidden if stderr is not a terminal, or if stdout is a pipe, because a pager may be using the terminal.
+    The bar is also hidden if stderr is not a terminal, or if stdout is a pipe, because a pager may be using the
+    terminal.
     """
     if hidden or not sys.stderr.isatty() or _is_piped():
         yield lambda *_: None

@@ -281,7 +281,10 @@ class ProviderState:
             is_done = not (last and self._deduplicates)
             receipt = last + 1 if is_done else 1
             db.execute(
-                "UPDATE requests SET receipt = ?, is_done = ?, lookups_before = (SELECT count(*) FROM lookups) WHERE id = ?",
+                (
+                    "UPDATE requests SET receipt = ?, is_done = ?, "
+                    "lookups_before = (SELECT count(*) FROM lookups) WHERE id = ?"
+                ),
                 (receipt, is_done, request_id),
             )
         return int(receipt)

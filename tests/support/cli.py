@@ -37,7 +37,7 @@ def not_found(_signal: object) -> None:
 
 
 def fill(j: journal.Journal) -> None:
-    """Write operations at positions 1 and 2, effects (accepted at 4, released at 6, uncertain at 9) and a step at 10."""
+    """Write events at positions 1 and 2, effects (accepted at 4, released at 6, uncertain at 9) and a step at 10."""
     for number in (1, 2):
         j.append("orders", {"order": number}, op_id=f"order-{number}", actor="shop")
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)

@@ -122,7 +122,8 @@ class Outage:
     """A bank has answered 503 to 100 transfers, and a mailer 504 to 24 mails. A real HTTP server plays both.
 
     The jobs `pay-0` to `pay-99` of `pay` are parked at the idempotent effect `transfer`. The jobs `remind-0` to
-    `remind-23` of `remind` are parked at `mail`, which is uncertain. Both providers work again. Use it in a `with` block.
+    `remind-23` of `remind` are parked at `mail`, which is uncertain. Both providers work again. Use it in a `with`
+    block.
 
     Args:
         lost: The invoices whose mails the mailer dropped. It delivered the others before it answered 504.

@@ -134,7 +134,7 @@ def new_journal_location(request: pytest.FixtureRequest, tmp_path_factory: pytes
 
 
 def write_old_journal(old_version: OtherVersion, location: str) -> str:
-    """Create a journal with one operation, and return its location. The process keeps that in the variable `location`."""
+    """Create a journal with one operation, and return its location. The process keeps it in the variable `location`."""
     old_version.run(f"location = {location!r}")
     old_version.run("with journal.open(location) as j: j.append('orders', 'book', op_id='1')")
     return location

@@ -9,7 +9,7 @@ import pydantic
 
 
 def _specs(fields: dict[str, Any]) -> list[Any]:
-    """Return `(name, type)` or `(name, type, default)` for each field, which is a type or a pair of type and default."""
+    """Return `(name, type)` or `(name, type, default)` for each field, given as a type or a type with a default."""
     return [(name, *field) if isinstance(field, tuple) else (name, field) for name, field in fields.items()]
 
 

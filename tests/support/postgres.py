@@ -1,8 +1,8 @@
 """PostgreSQL servers for tests, as a pytest plugin.
 
 `postgres_url` is a new schema on a server that all workers share: the one in `JOURNAL_TEST_POSTGRES`, or else a private
-cluster. `new_cluster` provides clusters that a test may reconfigure or crash. Without a server, these tests are deselected,
-unless `JOURNAL_REQUIRE_POSTGRES=1`.
+cluster. `new_cluster` provides clusters that a test may reconfigure or crash. Without a server, these tests are
+deselected, unless `JOURNAL_REQUIRE_POSTGRES=1`.
 """
 
 import atexit

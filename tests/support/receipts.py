@@ -23,7 +23,11 @@ def hang():
     sys.stdin.read()
 
 j = journal.open(sys.argv[1], clock=lambda: time.time_ns() - {_WEEK_NANOSECONDS})
-j.consume(sys.argv[2], start="beginning", intents=lambda e: [journal.Intent(e.effect_key("mail"), run=hang, idempotent=False)])
+j.consume(
+    sys.argv[2],
+    start="beginning",
+    intents=lambda e: [journal.Intent(e.effect_key("mail"), run=hang, idempotent=False)],
+)
 """
 
 

@@ -1,7 +1,7 @@
 """PostgreSQL's binary format for the parameters of the SQL routines.
 
-A composite value is its number of fields, followed by each field's type OID, length and data. The functions that are named
-after a type return such a field.
+A composite value is its number of fields, followed by each field's type OID, length and data. The functions that are
+named after a type return such a field.
 """
 
 from __future__ import annotations

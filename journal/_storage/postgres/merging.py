@@ -1,9 +1,9 @@
 """Makes one write of the decisions in a commit that allow it, which are its *parts*.
 
 All parts run until they need a query that has not been sent. Those queries are sent together, and the parts run again.
-They share a `Merge`, so that many of them can change one record. A part that fails, or that depends on an earlier one, is
-left out. It has no result then, and the writer tries it again afterwards. The exception is a refusal such as `Delayed`,
-which is the part's result. A refusal is not checked by the server, so its caller must not rely on it.
+They share a `Merge`, so that many of them can change one record. A part that fails, or that depends on an earlier one,
+is left out. It has no result then, and the writer tries it again afterwards. The exception is a refusal such as
+`Delayed`, which is the part's result. A refusal is not checked by the server, so its caller must not rely on it.
 
 The merged write counts as new work. If the server rejects it because the owner is retired, each part is tried alone.
 """
@@ -25,7 +25,7 @@ class _NoPartsError(BaseException):
 
 
 class Merger:
-    """Merges `parts`, except those whose write `is_outdated`. Commit `pending` first in a batch, then call `distribute`."""
+    """Merges each of `parts` unless its write `is_outdated`. Commit `pending` first in a batch, then `distribute`."""
 
     def __init__(self, parts: list[Pending], is_outdated: Callable[[Write], bool]) -> None:
         self.pending = Pending(Decision(self._decide, merges=True))

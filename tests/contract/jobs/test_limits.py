@@ -30,7 +30,7 @@ def seconds(site: Site) -> int:
 
 
 def calling(site: Site, kind: str, body: Any, *operations: Any, **options: Any) -> list[Any]:
-    """Submit one job per operation. Each calls `body` once: in its handler, an effect or a step, which has `options`."""
+    """Submit a job per operation. Each calls `body` once: in its handler, an effect or a step, which has `options`."""
     if kind == "handler":
         work = site.app.handler(name="work", **options)(lambda order: body(order))
     else:

@@ -234,7 +234,7 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
 
 @contextlib.contextmanager
 def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options: Any) -> Iterator[Any]:
-    """Within the block, a worker is silent in the middle of an effect, and `cluster.app` is another. It then succeeds."""
+    """Within the block, a worker is silent during an effect, and `cluster.app` is another. It then succeeds."""
     provider = BlockingStub(result)
     send = Stub(provider, "second")
 

@@ -303,7 +303,7 @@ class Bank(Example):
         return position
 
     def _request(self, path: str, body: object = None, *, method: str = "POST") -> httpx.Response:
-        """Repeat until the bank answers. A transfer times out early, so that its retry can race with a thawed worker."""
+        """Repeat until the bank answers. A transfer times out early, so its retry can race with a thawed worker."""
         url = f"http://127.0.0.1:{self._socket.getsockname()[1]}{path}"
         timeout = SILENCE if path == "/transfers" else TIMEOUT_SECONDS
         deadline = time.monotonic() + TIMEOUT_SECONDS

@@ -158,7 +158,7 @@ class Client:
         return self._service.handlers[job.handler].job(job.id)
 
     def _reaction_handle(self, job: Expectation) -> Any:
-        """Return a reaction's job once it has reached the provider. An earlier lookup would do the workers' relaying."""
+        """Return a reaction's job once it reaches the provider. An earlier lookup would do the workers' relaying."""
         if any(entry.request.key in job.texts for entry in reversed(self._provider.entries)):
             for event in self.app.journal.read(purchases.ORDERS, backwards=True):
                 if event.data.id == job.id:

@@ -300,7 +300,8 @@ def main(arguments: list[str]) -> int:
     found = violations(flips, data, used, baseline)
     for violation in found:
         print(
-            f"byte {violation.offset} (page {violation.offset // PAGE_BYTES} + {violation.offset % PAGE_BYTES}) ^ {violation.mask:#04x}: {violation.description}"
+            f"byte {violation.offset} (page {violation.offset // PAGE_BYTES} + "
+            f"{violation.offset % PAGE_BYTES}) ^ {violation.mask:#04x}: {violation.description}"
         )
     print(f"{len(found)} violations")
     return min(len(found), 1)

@@ -50,7 +50,7 @@ def call(workspace: Workspace, wait_timeout: float) -> None:
 
 
 def test_owner_in_another_container_is_alive(processes: Processes, workspace: Workspace) -> None:
-    """The owner's PID belongs to a different process in the caller's namespace, so only its lock shows that it is alive."""
+    """The owner's PID belongs to another process in the caller's namespace, so only its lock shows that it is alive."""
     owner = processes.start(in_container, 1, deliver_and_block, workspace)
     assert owner.receive() == "delivered"
     caller = processes.start(in_container, 2, call, workspace, 0.3)

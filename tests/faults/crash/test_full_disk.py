@@ -83,7 +83,7 @@ def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[s
 
 
 def check(path: pathlib.Path, outside: pathlib.Path, processes: Processes) -> None:
-    """Check that acknowledged writes survived, that none is partial, and that every effect ran once and has an outcome."""
+    """Check that acknowledged writes survived, none is partial, and every effect ran once and has an outcome."""
     for readonly in (True, False):
         operations, phases, problems = processes.run(inspect_journal, path, readonly=readonly)
         ran = [repr(tuple(key)) for key in read_lines(outside / "ran")]

@@ -64,7 +64,7 @@ class Code:
 
 @dataclass(frozen=True)
 class Program:
-    """A function `handle()`. `choices` has the kinds of its decisions that depend on an unrecorded value or on timing."""
+    """A function `handle()`. `choices` has the kinds of decisions that depend on an unrecorded value or on timing."""
 
     source: str
     is_async: bool

@@ -144,7 +144,7 @@ def work(url: str, provider: FileProvider, *, pauses: bool) -> None:
 
 
 def fork_in_effect(url: str, provider: FileProvider) -> int:
-    """Fork inside `run`, and use the journal in both processes. Return the number of connections that the parent made."""
+    """Fork inside `run`, and use the journal in both processes. Return how many connections the parent made."""
     warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)
     import_postgres("owners").HEARTBEAT_SECONDS = 3_600
     factory = mock.Mock(side_effect=lambda: connect(url))

@@ -1,4 +1,4 @@
-"""Check that a disk image has every acknowledged write, an intent for every request, and no partial transfer or command.
+"""Check that a disk image has every acknowledged write, an intent per request, and no partial transfer or command.
 
 Every image is read. Many hold the same rows, so only each distinct pair of rows and deliveries is also verified, read
 by tag and recovered twice.

@@ -145,7 +145,8 @@ def test_added_type_does_not_take_named_events(
 
 WRITE = """
 with journal.open(PATH) as j:
-    j.append_across([(f"old-{number}", "1", old) for number, old in enumerate([{"$type": "Gone"}, {"type": "gone"}, {}])])
+    old_events = [{"$type": "Gone"}, {"type": "gone"}, {}]
+    j.append_across([(f"old-{number}", "1", old) for number, old in enumerate(old_events)])
 stored = []
 with journal.open(PATH, operation=ALL, upcast=UPCAST) as j:
     for number, event in enumerate(EVENTS):

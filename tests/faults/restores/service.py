@@ -1,4 +1,4 @@
-"""A service that reaches each kind of effect by each route, and the operator who decides its held and uncertain calls."""
+"""A service that reaches each kind of effect by each route, and the operator who decides held and uncertain calls."""
 
 import contextlib
 import logging

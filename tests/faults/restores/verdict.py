@@ -20,7 +20,7 @@ class Result:
     sent_unconfirmed: set[str]
 
     def harms(self) -> list[tuple[str, Order]]:
-        """Return each effect that was repeated or lost, that contradicted an earlier one, or that preceded a confirmation."""
+        """Return each effect that was repeated or lost, contradicted an earlier one, or preceded a confirmation."""
         ranks = {name: rank for rank, name in enumerate(self.deliveries)}
         found = []
         for effect in self.effects:

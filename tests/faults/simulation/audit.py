@@ -277,7 +277,7 @@ class Audit:
             self._lookups[process, key] = (self.position(key), self.sim.now())
 
     def _may_be_lost(self, call: Call) -> bool:
-        """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after the confirmation."""
+        """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after confirmation."""
         looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "consume"))
         return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 

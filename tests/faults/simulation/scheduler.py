@@ -150,7 +150,7 @@ def pause(steps: int = 0) -> None:
 
 
 class Wakeup:
-    """Replaces the journal's `Wakeup`. A wait for `WAIT_SECONDS_MAX` never times out, so a lost wakeup is a deadlock."""
+    """Replaces `Wakeup`. A wait for `WAIT_SECONDS_MAX` never times out, so a lost wakeup is a deadlock."""
 
     def __init__(self) -> None:
         self._is_set = False

@@ -1,4 +1,4 @@
-"""The parts of the workload `jobs` in which a job takes queued messages or waits for its children, and their invariants."""
+"""The parts of the workload `jobs` where a job takes queued messages or waits for children, and their invariants."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ class Subscription:
 
 
 class Model:
-    """The charges and mails that the providers should have, and the total that the service should show for each name."""
+    """The charges and mails that the providers should have, and the total the service should show for each name."""
 
     def __init__(self) -> None:
         self.charges: list[tuple[str, int, int]] = []

@@ -1,7 +1,7 @@
 """Version 1.x keeps what docs/reference/guarantees.md names, as stable_api.txt lists it.
 
-After an addition, run `python -m tests.support.stable_api`. A line of that file must never disappear, and may change only
-to gain an optional parameter that moves no positional one, or a last column of a view.
+After an addition, run `python -m tests.support.stable_api`. A line of that file must never disappear, and may change
+only to gain an optional parameter that moves no positional one, or a last column of a view.
 """
 
 import ast

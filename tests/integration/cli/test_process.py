@@ -320,5 +320,8 @@ def test_audit_reads_from_a_pipe(tmp_path: Path) -> None:
 
     assert (result.returncode, result.stdout) == (
         0,
-        f"the logs cover 10 of 10 records\nno differences found (lines checked: {len(log.read_text().splitlines())})\n".encode(),
+        (
+            "the logs cover 10 of 10 records\n"
+            f"no differences found (lines checked: {len(log.read_text().splitlines())})\n"
+        ).encode(),
     )

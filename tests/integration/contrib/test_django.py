@@ -51,7 +51,8 @@ import shop.models
 with connection.schema_editor() as editor:
     editor.create_model(shop.models.Order)
 submit(fulfil, 1, id="taken")
-for id, make_operation, delay in [("1", lambda order: order, None), ("taken", lambda _: 2, None), ("1", lambda _: 1, -1)]:
+cases = [("1", lambda order: order, None), ("taken", lambda _: 2, None), ("1", lambda _: 1, -1)]
+for id, make_operation, delay in cases:
     try:
         with transaction.atomic():
             submit(fulfil, make_operation(shop.models.Order.objects.create()), id=id, delay=delay)

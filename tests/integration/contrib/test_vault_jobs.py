@@ -1,4 +1,4 @@
-"""Sealed values in a service. The vault in SQLite serves a local journal, and the one in PostgreSQL serves one there."""
+"""Sealed values in a service. The SQLite vault serves a local journal, and the one in PostgreSQL serves one there."""
 
 import asyncio
 import contextlib

@@ -8,7 +8,7 @@ from tests.integration.docs.pages import check_no_mistakes
 
 @pytest.fixture(autouse=True)
 def no_mistakes(tmp_path: Path, capfd: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture) -> Iterator[None]:
-    """Check what the examples have logged. A test that reads a process's output from a pipe has to check that itself."""
+    """Check what the examples logged. A test that reads a process's output from a pipe has to check that itself."""
     yield
     check_no_mistakes("\n".join(capfd.readouterr()))
     check_no_mistakes("\n".join(record.getMessage() for record in caplog.get_records("call")))

@@ -39,7 +39,10 @@ def test_crash_points_finds_a_duplicate_in_a_closure(fake_provider: FakeProvider
 @needs_fork
 def test_crash_points_shares_a_global_provider(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(SHOP)
-    code = "import shop, journal.testing as t; r = t.crash_points(shop.safe, shop.bank, points_max=2); print(r.crash_count, r.duplicated, r.lost)"
+    code = (
+        "import shop, journal.testing as t; r = t.crash_points(shop.safe, shop.bank, points_max=2); "
+        "print(r.crash_count, r.duplicated, r.lost)"
+    )
     assert subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True) == "2 [] []\n"
 
 

@@ -34,7 +34,10 @@ EDITS: dict[str, list[Edit]] = {
     "v0.7": [
         Edit(
             "consumers.py",
-            'options["on_unresolved"] = lambda intent, record: "pass" if record and record.phase == "failed" else "retry"',
+            (
+                'options["on_unresolved"] = lambda intent, record: '
+                '"pass" if record and record.phase == "failed" else "retry"'
+            ),
             "",
         ),
         Edit("consumers.py", 'seen["passed"] = Admin(j).status().passed', ""),

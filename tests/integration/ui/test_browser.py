@@ -160,7 +160,8 @@ def test_page_on_another_port_cannot_frame_the_site_or_submit_a_form(page: Page,
     head = app.journal.head()
     with mounted(app, allow_writes=True) as client:
         attack = HTMLResponse(f"""<iframe src='{client.base_url}'></iframe>
-            <form method=post action='{client.base_url}{LOST}'><input name=action value=resend><input name=reason value=x>
+            <form method=post action='{client.base_url}{LOST}'>
+            <input name=action value=resend><input name=reason value=x>
             <input name=position value={app.journal.history(LOST_KEY)[-1].position}><button>Win</button>""")
         with serve(Router([Route("/", attack)])) as url:
             page.goto(url)

@@ -85,7 +85,8 @@ class Result:
         job = self.job
         return (
             f"program {job.id} of seed {self.seed}: {self.verdict}\n{self.program.source}\n"
-            f"as plain Python: {self.as_python}\nas a job: {self.as_job}\njob: {job.status}, {job.reason}, {job.error}\n"
+            f"as plain Python: {self.as_python}\nas a job: {self.as_job}\njob: {job.status}, {job.reason}, "
+            f"{job.error}\n"
         )
 
 

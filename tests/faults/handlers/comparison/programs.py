@@ -1,7 +1,8 @@
 """Generates the source code of a handler whose calls depend only on the provider's answers.
 
 Each function of a program is one branch. It passes its name, `who`, to its calls, and returns everything that it has
-seen. The functions that it calls are in `provider.FUNCTIONS`. They have few different arguments, so many calls are equal.
+seen. The functions that it calls are in `provider.FUNCTIONS`. They have few different arguments, so many calls are
+equal.
 """
 
 from __future__ import annotations
@@ -209,7 +210,7 @@ class _Generator:
         return name, setup + self._function(place, f"{name}(who)", ["seen = [0]", *body])
 
     def _branches(self, place: _Place, *, may_raise: bool) -> tuple[str, Lines]:
-        """Define functions, and return the `for` clause that gives each `part` a number `n`. They may be the same one."""
+        """Define functions, and return the `for` clause that gives each `part` a number `n`. They may be the same."""
         branches = [self._branch(place, may_raise=may_raise) for _ in range(self._random.randint(1, 2))]
         names = [name for name, _ in branches]
         names += self._random.choices(names, k=self._random.randint(2 - len(names), 3 - len(names)))

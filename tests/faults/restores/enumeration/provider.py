@@ -10,7 +10,7 @@ LOOKUPS = {
     "idempotent": ("none", "broad"),
     "expiring": ("queryable", "authoritative"),
 }
-"""The lookups to try with each guarantee. The provider ignores a repeated key never, always, or for `WINDOW_SECONDS`."""
+"""The lookups for each guarantee. The provider ignores a repeated key never, always, or for `WINDOW_SECONDS`."""
 WINDOW_SECONDS = 150
 RECEIPT = "shipped"
 

@@ -1,4 +1,4 @@
-"""Makes a small application from a seed. Each has a few features, because one that is always present hides the others."""
+"""Makes a small application from a seed. Each has a few features, since one that is always present hides the others."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ class Generator:
         )
 
     def _add_match(self) -> None:
-        """Give the effects `match=`, and repeat a call in each handler, so that only their order tells two calls apart."""
+        """Give the effects `match=`, and repeat a call in each handler, so only their order tells two calls apart."""
         names = {each.name for each in self.callees if not each.is_step and not each.is_once_per_customer}
         for index, callee in enumerate(self.callees):
             if callee.name in names:

@@ -1,4 +1,4 @@
-"""The invariants. They are checked against the provider's record and the statuses of jobs, never against a limit's state."""
+"""The invariants. They are checked against the provider's record and job statuses, never against a limit's state."""
 
 from __future__ import annotations
 
@@ -494,7 +494,7 @@ class Rules:
                 self.require(not is_first, "priority and then age order a handler's jobs", job, other)
 
     def _may_pass(self, job: Job, older: Job) -> bool:
-        """Return whether `job` was already due when `older` was woken, and the limit no longer keeps room for `older`."""
+        """Return whether `job` was due when `older` was woken, and the limit no longer keeps room for `older`."""
         if older.woken_at is None:
             return False
         has_expired = older.woken_at + RESERVATION_SECONDS <= self.world.time

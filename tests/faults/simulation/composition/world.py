@@ -58,7 +58,7 @@ JUMP_SECONDS_MAX: Final = 12 * HOUR
 FINISH_SECONDS_MAX: Final = 2 * DAY
 """Once nothing is in its way, a job finishes within this time."""
 IDLE_SECONDS_MAX: Final = 30 * DAY
-"""Bounds the wait for a moment without jobs. A backlog shrinks slowly if the jobs of each tick last almost to the next."""
+"""Bounds the wait for a moment without jobs. A backlog shrinks slowly if each tick's jobs last almost to the next."""
 
 
 class Release(NamedTuple):
