@@ -111,4 +111,10 @@ def _event(reader: Reader, row: Row, unaccepted: list[Row[EffectEntry]]) -> Even
     linked = [record_of(each) for each in unaccepted if each.record.operation == row.position]
     pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _EFFECTS_MAX + 1)
     effects = list({each.key: each for each in chain(linked, *pages) if each}.values())
-    return Event(row.position, None, record, effects[:_EFFECTS_MAX], len(effects) > _EFFECTS_MAX)
+    return Event(
+        position=row.position,
+        problem=None,
+        record=record,
+        effects=effects[:_EFFECTS_MAX],
+        has_more_effects=len(effects) > _EFFECTS_MAX,
+    )

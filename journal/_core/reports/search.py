@@ -130,7 +130,8 @@ def job_page(reader: Store, selection: JobSelection, after: Any, limit: Any) -> 
     last = None if after is None else _parse_place(after)
     for examined, (place, row) in enumerate(_candidates(reader, selection, last, min(limit + 1, PAGE_RECORDS))):
         match = row if row and selection.matches(row.record) else None
-        if last and ((match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
+        overflows_page = match is not None and len(jobs) == limit
+        if last and (overflows_page or examined >= max(limit, EXAMINED_JOBS_MAX)):
             return JobPage(jobs, f"{last[0].hex()}:{last[1]}")
         if match:
             jobs.append(observed_info(reader, match))
@@ -191,7 +192,7 @@ def _back_from(reader: Reader, prefix: bytes, sort_key: bytes, page: int) -> Ite
     return scan_valid_back(reader, prefix, prefix_end(prefix + sort_key), page)
 
 
-# Indexes in the order of the jobs' events. Each is read from the position in `sort_key`, newest first.
+# Indexes in the order of submission. Each is read from the position in `sort_key`, newest first.
 
 
 def _merged(sources: Iterable[Iterable[Row[JobRecord]]], after: Place | None) -> Iterator[Found]:
