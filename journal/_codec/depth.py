@@ -59,10 +59,10 @@ def is_shallow(value: Any) -> bool:
 
 def check_json_depth(data: bytes) -> None:
     """Raise `ValueRejectedError` if JSON text is nested too deeply. The text need not be valid."""
-    marks = data.translate(None, _NOT_STRUCTURE)
-    if marks.count(b"[") + marks.count(b"{") <= VALUE_DEPTH_MAX:
+    punctuation = data.translate(None, _NOT_STRUCTURE)
+    if punctuation.count(b"[") + punctuation.count(b"{") <= VALUE_DEPTH_MAX:
         return
-    marks = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_STRUCTURE)
-    outside_strings = b"".join(marks.replace(b'""', b"").split(b'"')[::2])
+    punctuation = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_STRUCTURE)
+    outside_strings = b"".join(punctuation.replace(b'""', b"").split(b'"')[::2])
     if max(accumulate(map(_DEPTH_CHANGE.__getitem__, outside_strings)), default=0) > VALUE_DEPTH_MAX:
         raise ValueRejectedError(TOO_DEEP)

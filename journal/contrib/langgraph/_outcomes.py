@@ -128,7 +128,8 @@ def recording_errors(declared: tuple[type[Exception], ...]) -> Iterator[None]:
         cause = error.__cause__ or error.__context__
         is_refusal = cause in (None, callers_error) or isinstance(cause, (NotPerformed, *declared))
         scope = current_scope.get()
-        if not is_refusal or (scope and scope.attempt and scope.attempt.has_acted):
+        has_acted = scope and scope.attempt and scope.attempt.has_acted
+        if not is_refusal or has_acted:
             raise ToolOutcomeUnknownError(*error.args) from error
         raise ReportedToolError(*error.args) from error
 
