@@ -35,6 +35,7 @@ class DirectClaim:
         self._now = now
         self._jobs: dict[bytes, _Job] = {}  # by the copy's key in `IDENTITIES`, in the order of the log
         self._guards: dict[bytes, int] = {}
+        self._sequences: dict[str, int] = {}  # by stream, that of the last job added
 
     def add_all(self, handlers: Mapping[str, HandlerSpec]) -> bool:
         """Add the new jobs of some handlers, given by stream.
@@ -62,10 +63,9 @@ class DirectClaim:
             self._guards[group_key] = 0
 
         # The handler's cursor moves past these jobs, so the stream must have gained no others.
-        # A guard counts sequences downwards from `EMPTY_STREAM`, so each job lowers it by one.
-        stream_key = store.STREAMS + copy.stream.encode()
-        before = store.EMPTY_STREAM - self._relayed.ends[copy.stream].sequence
-        self._guards[stream_key] = self._guards.get(stream_key, before) - 1
+        sequence = self._sequences.get(copy.stream, self._relayed.ends[copy.stream].sequence) + 1
+        self._sequences[copy.stream] = sequence
+        self._guards[store.STREAMS + copy.stream.encode()] = store.sequence_guard(sequence)
         self._jobs[store.identity_key(copy.stream, copy.epoch, copy.op_id)] = _Job(handler, copy, job)
         return True
 
