@@ -98,6 +98,7 @@ nav:
       - guides/import.md
   - Operate:
       - operate/deploy.md
+      - operate/go-live.md
       - operate/postgres.md
       - operate/security.md
       - operate/monitor.md
