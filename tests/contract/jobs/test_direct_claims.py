@@ -23,7 +23,7 @@ from journal._runtime.group_commit import GroupCommit
 from journal._store import Pending, Receipt, Write, digest
 from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
-from journal.app.worker.services import Services
+from journal.app.worker.services import RelayDuty
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.standby import Standby
@@ -224,9 +224,9 @@ def test_isolated_job_starts_after_the_endings_of_others_and_runs_alone(shop: Sh
         def end_other_before_a_round_of_the_relay() -> None:
             other.open()
             wait_until(lambda: worker._slots._ended)
-            worker._services.request_relay()
+            worker._services.relay.request()
             races.after(
-                Services, "_start_claimed_jobs", lambda: is_started_early.append(worker._slots.tasks[0].started_at)
+                RelayDuty, "_start_claimed_jobs", lambda: is_started_early.append(worker._slots.tasks[0].started_at)
             )
 
         races.before(Dispatcher, "_current_services", end_other_before_a_round_of_the_relay)

@@ -292,7 +292,7 @@ def test_job_starts_no_effect_after_its_recovery_was_interrupted(
     site: Site, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app, is_stopping = site.deploy(concurrency=2), threading.Event()
-    races.before(services.Services, "unlist", is_stopping.set)
+    races.before(services.WorkerList, "unlist", is_stopping.set)
     mail = site.effect("mail")
 
     @app.handler
@@ -310,7 +310,7 @@ def test_job_starts_no_effect_after_its_recovery_was_interrupted(
 
 def test_step_finishes_although_it_is_cancelled_during_a_shutdown(site: Site, app: App, races: Races) -> None:
     is_stopping, may_finish = threading.Event(), asyncio.Event()
-    races.before(services.Services, "unlist", is_stopping.set)
+    races.before(services.WorkerList, "unlist", is_stopping.set)
 
     @app.step
     async def quote() -> None:
