@@ -32,6 +32,14 @@ _UNCONFIRMED_MAX: Final = 4
 class EventSignal:
     """Decides when the workers of one handle look for events. Threads that race here only cause an extra read.
 
+    The invariant is that each event through `_checked` has had a signal since its commit, with its own position or a
+    higher one. Only a poll advances `_checked`, and only after it has given those signals. A restore or a shorter log
+    resets it. The other positions only save work:
+
+    - `announced` and `_own` let a poll skip a part of its search for events.
+    - `_noticed` and `_polled_head` show that notices are arriving, so a poll can leave the newest records to them.
+    - `_unconfirmed` limits the signals for notices that may be false.
+
     Attributes:
         receiver: Called with the position of each signal, in any thread. It is `None` if the handle needs no signal.
         announced: The highest position that a commit or a notice has announced, unless a poll has found it to be false.
@@ -43,11 +51,11 @@ class EventSignal:
         self._store = store
         self._restored_at = store.restored_at
         self._checked = 0  # a durable position through which the polls have provided their guarantee
-        self._polled_head = 0
+        self._polled_head = 0  # the head that the latest poll has read
         self._noticed = 0  # the position of the latest notice
         self._own = range(0)  # the positions of this handle's latest adjacent commits
-        self._unconfirmed: list[int] = []
-        self._found_at = -math.inf
+        self._unconfirmed: list[int] = []  # the positions of signalled notices that may lie beyond the head
+        self._found_at = -math.inf  # the monotonic time at which a poll last found an unannounced event
 
     def note_commit(self, positions: range, *, has_event: bool) -> None:
         """Give the signal if a durable write of this handle has an event. Either way, no poll has to read the write."""

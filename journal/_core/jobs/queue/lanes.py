@@ -49,14 +49,23 @@ class Share(msgspec.Struct, frozen=True):
         return self.rank_of(job) == self.rank
 
     def surplus(self, rows: list[Row[JobRecord]]) -> list[Row[JobRecord]]:
-        """Return this worker's part of the jobs that others will not claim in their next two rounds, last first."""
+        """Return this worker's part of the jobs that others will not claim in their next two rounds, last first.
+
+        `rows` must have only jobs of other workers. Each job has exactly one helper, so that idle workers do not
+        compete for it. The helpers start at the end, because a job's own worker starts at the front.
+        """
         seen: Counter[int] = Counter()
         surplus = []
         for row in rows:
             rank = self.rank_of(row.record)
             seen[rank] += 1
-            distance = 1 + crc32(pack_u64(row.record.operation)) // self.workers % (self.workers - 1)
-            if seen[rank] > 2 * self.slots and (rank + distance) % self.workers == self.rank:
+            is_beyond_two_rounds = seen[rank] > 2 * self.slots  # A round claims at most one job for each slot.
+
+            # The hash's remainder has chosen `rank`, so only its quotient can spread one share over all helpers.
+            quotient = crc32(pack_u64(row.record.operation)) // self.workers
+            distance = 1 + quotient % (self.workers - 1)  # from 1 to `workers - 1`, so the helper is never `rank`
+            helper = (rank + distance) % self.workers
+            if is_beyond_two_rounds and helper == self.rank:
                 surplus.append(row)
         return surplus[::-1]
 
@@ -168,12 +177,13 @@ class Backlog(Lane):
         super().__init__(b"", LaneKind.NEW, has_more=False)
         self._handler = handler
         self._last_cursors = last_cursors
-        self._unrecorded: dict[int, None] = {}  # the positions of the events, in order
-        self._cursor = 0
-        self._through = 0
+        self._unrecorded: dict[int, None] = {}  # the positions of the jobs' inputs, in order
+        self._cursor = 0  # the handler's cursor, as last read or taken to be saved
+        self._through = 0  # the position through which the backlog has been read
         self._monotonic = monotonic
         self._is_draining = False  # whether the workers have had more jobs than they can start at once
-        self._oldest = (0, 0.0)  # the position of the oldest job's input, and since when it has been the oldest
+        self._oldest_position = 0  # that of the oldest job's input
+        self._oldest_since = 0.0  # when that job became the oldest
 
     def forget(self) -> None:
         """Drop the cached jobs and the progress of the cursor."""
@@ -221,8 +231,9 @@ class Backlog(Lane):
 
         fresh = [row for row in page.jobs if keys.key_of(row.record) not in taken]
         own = [row for row in fresh if share.includes(row.record)]
-        if fresh and fresh[0].record.operation != self._oldest[0]:
-            self._oldest = fresh[0].record.operation, self._monotonic()
+        if fresh and fresh[0].record.operation != self._oldest_position:
+            self._oldest_position = fresh[0].record.operation
+            self._oldest_since = self._monotonic()
         self._is_draining |= len(fresh) > share.slots
         if own:
             self.jobs = deque(own)
@@ -240,7 +251,7 @@ class Backlog(Lane):
         """
         if not rows or not self._is_draining:
             return rows
-        if self._monotonic() < self._oldest[1] + _STALLED_SECONDS:
+        if self._monotonic() < self._oldest_since + _STALLED_SECONDS:
             return share.surplus(rows)
         stalled = share.rank_of(rows[0].record)
         return [row for row in reversed(rows) if share.rank_of(row.record) == stalled]
