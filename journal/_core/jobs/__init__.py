@@ -21,7 +21,7 @@ conflicts if the job has changed since it was read. `journal._format.job_index` 
     ORDER_GROUPS, GROUP_HEADS           the unfinished jobs of each `ordered_by` value, and the first of them
     CALLS, CALLERS, LOOKUPS             the calls: by job, by effect or step, and by when a worker should check them
     EVENTS, PUBLISHED                   the values that were delivered to each job, and those that it has published
-    SUBMISSIONS, CHILDREN               the delays and parents of events, and each job's children
+    SUBMISSIONS, CHILDREN               the delays and parents of jobs, and each job's children
     LABELS, LABELLED                    each job's labels, and each label's jobs
     LIMITS, SATURATED                   the counts of limits: by name, and with waiters
     PAUSES, RETIRED, SCHEDULES          the state of handlers and effects
@@ -29,7 +29,7 @@ conflicts if the job has changed since it was read. `journal._format.job_index` 
 
 One job, from start to end:
 
-1. `running.submissions` appends an event. The job now exists, but has no record. It is in its handler's *backlog*.
+1. `running.submissions` appends the job's input. The job now exists without a record, in its handler's *backlog*.
 2. If the handler has `ordered_by` or `priority`, `queue.intake` records the job, in `READY` or behind others.
 3. `queue.claims` chooses the job, from `READY` or from the backlog, and *claims* it: the job is now in `CLAIMS`.
 4. A `running.execution` loads the job's history and the handler runs. The other modules of `running` record
@@ -40,5 +40,5 @@ One job, from start to end:
    A job that only sleeps and has no priority skips this step: it is in `SLEEPERS`, and is claimed from there.
 7. The job is claimed again and the handler runs from the top. `running.branches` keeps it on the recorded path.
 8. The handler returns. `changes.endings` records the result, and wakes the next job of the group and any waiters.
-9. With `retention`, `removal.retention` later deletes the job and its event, and leaves a tombstone for its ID.
+9. With `retention`, `removal.retention` later deletes the job and its input, and leaves a tombstone for its ID.
 """

@@ -39,7 +39,7 @@ def read_family(reader: Reader, job: JobRecord) -> str:
 
 
 def _read_family_of_root(reader: Reader, job: JobRecord) -> str | None:
-    """Return the family that began at a job's `root`, or `None` if that event was deleted or did not start a family."""
+    """Return the family that began at a job's `root`, or `None` if that input was deleted or did not start a family."""
     event = reader.read_records([job.root])[0].record
     if not isinstance(event, OperationRecord):
         return None

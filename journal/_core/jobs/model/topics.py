@@ -126,7 +126,7 @@ def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]
     """Act like `finished_jobs`, but return only the position of each record, which may hold a large result."""
     jobs = {topic: keys.split_job_key(topic[1:]) for topic in topics if topic.startswith(Topic.JOB)}
     prefixes = {name: [keys.status_prefix(status, name) for status in FINISHED] for name in dict(jobs.values())}
-    # A `job_key` starts with the position of the event.
+    # A `job_key` starts with the position of the job's input.
     wanted = {prefix + topic[1:9]: topic for topic, (handler, _) in jobs.items() for prefix in prefixes[handler]}
     # Children are mostly submitted together, so one range for each status has few rows of other jobs.
     spans = [list(group) for _, group in groupby(sorted(wanted), key=itemgetter(slice(-8)))]

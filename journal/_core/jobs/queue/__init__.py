@@ -1,6 +1,6 @@
 """How a job gets from its submission to a worker.
 
-schedules      appends an event for each tick of a schedule
+schedules      submits a job for each tick of a schedule
 relay          copies each event into the streams of its reactions
 privacy        makes a handler's stream private
 intake         saves an app's declarations, and records the new jobs that have an order, a priority or a debounce
