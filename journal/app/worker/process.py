@@ -51,7 +51,8 @@ def default_logging() -> Iterator[None]:
     """Write the info lines that a restore needs to stderr, unless the application has set their handler or level."""
     logger = logging.getLogger("journal")
     with contextlib.ExitStack() as stack:
-        if not logger.hasHandlers() and logger.level == logging.NOTSET and logging.root.level == logging.WARNING:
+        has_default_levels = logger.level == logging.NOTSET and logging.root.level == logging.WARNING
+        if not logger.hasHandlers() and has_default_levels:
             handler = logging.StreamHandler()
             handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
             logger.addHandler(handler)

@@ -72,7 +72,8 @@ def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord, at: int)
     (earlier,) = reader.get([keys.event_key(key, event.name, event.id)])
     if earlier is not None and earlier.record.error is None:
         return Write(answer=earlier.record.value)
-    if job.status in FINISHED or (earlier is not None and event.id is not None):
+    is_id_used = earlier is not None and event.id is not None
+    if job.status in FINISHED or is_id_used:
         return Write()
     fields = {"job": key, "value": event.value, "actor": event.actor, "note": event.note, "error": None}
     unstored = Row(b"", 0, MessageRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))

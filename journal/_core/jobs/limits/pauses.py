@@ -38,7 +38,8 @@ def set_paused(
         writes = []
         if (row is not None) != is_paused:
             writes.append(replace_pause(row, record))
-        if kind == "effect" and not is_paused and (row is not None or position is None):
+        resumes_effect = kind == "effect" and not is_paused
+        if resumes_effect and (row is not None or position is None):
             writes += _end_holds(reader, name, record.at)
         return combine(writes)
 

@@ -174,11 +174,8 @@ class Permit:
         def reserve(counts: LimitStates) -> None:
             (count,) = counts.load([key])
             is_overtaken = count.free_slots() <= 0 and counts.now > self.since + _OVERTAKEN_NS
-            if (
-                (count.has_waiters or is_overtaken)
-                and self._job not in count.reservations
-                and not counts.has_earlier_waiter(count, rank)
-            ):
+            needs_reservation = (count.has_waiters or is_overtaken) and self._job not in count.reservations
+            if needs_reservation and not counts.has_earlier_waiter(count, rank):
                 count.reserve(self._job)
 
         yield changing_counts(app, reserve)

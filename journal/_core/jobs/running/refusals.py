@@ -51,11 +51,13 @@ def dump(codec: Codec, error: BaseException, arguments: bytes | None) -> bytes:
         if not _is_plain_json(each):
             raise TypeError(f"args[{index}] is not plain JSON; pass text, or also keep it in an annotated attribute")
     refusal = _Refusal(
-        cls.__module__,
-        cls.__qualname__,
-        args,
-        aliases,
-        {name: msgspec.Raw(_codec(codec, cls, name).dump(values[name], VALUE_BYTES_MAX)[0]) for name in values},
+        module=cls.__module__,
+        name=cls.__qualname__,
+        args=args,
+        aliases=aliases,
+        attributes={
+            name: msgspec.Raw(_codec(codec, cls, name).dump(values[name], VALUE_BYTES_MAX)[0]) for name in values
+        },
     )
     stored = {name: msgspec.Raw(data) for name, data in split_arguments(arguments).items()}
     return msgspec.json.encode({**stored, _ARGUMENT: refusal})

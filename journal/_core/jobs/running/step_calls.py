@@ -29,7 +29,8 @@ class StepInJob(CallInJob[StepCall]):
     def _result(self, is_first: bool) -> Steps[Any]:
         execution = self.execution
         known = execution.history.record_of(self.record)
-        if known and (known.seen_outcome or self.budget.current().has_given_up):
+        has_failed = known and (known.seen_outcome or self.budget.current().has_given_up)
+        if has_failed:
             raise self._failure()
         result = execution.history.results.get(call_id(self.record))
         is_replay = result is not None and known is not None and not known.runs  # Success resets the count.
