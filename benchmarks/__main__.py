@@ -1,4 +1,4 @@
-"""Run benchmark suites and print the results as Markdown. A missed target does not change the exit status."""
+"""Run benchmark suites and print the results as Markdown."""
 
 import argparse
 import importlib
@@ -7,14 +7,18 @@ import lzma
 import os
 import platform
 import signal
+import subprocess
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from benchmarks.measure import Options, hide_creation_warnings
 
 SUITES = {
+    "local": "local",
     "unit": "unit.suite",
     "events": "events.suite",
     "jobs": "jobs.suite",
@@ -26,6 +30,8 @@ SUITES = {
     "retention": "jobs.retention",
 }
 """The module of each suite."""
+DEFAULT_SUITE = "local"
+CHECKOUT = Path(__file__).resolve().parents[1]
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
 
@@ -48,10 +54,42 @@ def _exit(number: int, _frame: object) -> None:
     sys.exit(128 + number)
 
 
+def _or_temporary(directory: str) -> str:
+    return directory if os.access(directory, os.W_OK) else tempfile.gettempdir()
+
+
+def _describe(checkout: Path) -> str:
+    """Return the version and the commit of a checkout."""
+    try:
+        version = tomllib.loads((checkout / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
+    except FileNotFoundError:
+        return "an unknown version"
+    git = ["git", "--git-dir=.git"]  # Do not find a repository that only contains the directory.
+    try:
+        commit = subprocess.check_output(
+            [*git, "rev-parse", "--short=8", "HEAD"], cwd=checkout, stderr=subprocess.DEVNULL, text=True
+        )
+        changes = subprocess.check_output([*git, "status", "--porcelain", "journal", "recovery"], cwd=checkout)
+    except (OSError, subprocess.CalledProcessError):
+        return f"version {version} at an unknown commit"
+    suffix = " with uncommitted changes" if changes else ""
+    return f"version {version} at commit {commit.strip()}{suffix}"
+
+
+def _import_suite(suite: str) -> ModuleType:
+    """Return a suite's module, or exit with the command that installs its packages."""
+    try:
+        return importlib.import_module(f"benchmarks.{SUITES[suite]}")
+    except ModuleNotFoundError as error:
+        requirements = "." if suite == DEFAULT_SUITE else "'.[test]' psutil psycopg-pool"
+        sys.exit(f"The suite `{suite}` needs {error.name}, which is not installed; run `pip install {requirements}`.")
+
+
 def main() -> None:
     """Run the suites named on the command line."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: all)")
+    parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: {DEFAULT_SUITE})")
+    parser.add_argument("--all", action="store_true", help="run every suite")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
     parser.add_argument(
         "--rounds", type=int, help="how often to repeat each comparison (default: 5, or 1 with --quick)"
@@ -65,8 +103,13 @@ def main() -> None:
         help="milliseconds to add to each round trip to PostgreSQL in `events` and `jobs`, "
         "or to its standby in `standby`; can be repeated (default: 0 and 2)",
     )
-    parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
-    parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")
+    # On many systems, /tmp is in memory.
+    parser.add_argument(
+        "--disk", default=_or_temporary("/var/tmp"), help="a directory on a disk (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--memory", default=_or_temporary("/dev/shm"), help="a directory on tmpfs (default: %(default)s)"
+    )
     parser.add_argument(
         "--baseline",
         type=Path,
@@ -94,21 +137,30 @@ def main() -> None:
     if min(round_trips_ms) < 0:
         parser.error("--round-trip must not be negative")
 
+    named = args.suites or [DEFAULT_SUITE]
+    suites = list(SUITES) if args.all else named
+    modules = [_import_suite(suite) for suite in suites]
+
     signal.signal(signal.SIGTERM, _exit)
     hide_creation_warnings()
-    print(
+    conditions = (
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
-        f"load average {os.getloadavg()[0]:.1f} at the start. Rounds: {rounds}.",
-        flush=True,
+        f"load average {os.getloadavg()[0]:.1f} at the start."
     )
+    if suites != [DEFAULT_SUITE]:  # Its rounds depend on the time that they take.
+        conditions += f" Rounds: {rounds}."
+    print(conditions)
+    print(f"Measured with {_describe(CHECKOUT)}.", flush=True)
+    if args.baseline:
+        print(f"The baseline is {_describe(args.baseline)}.")
     if args.quick:
         print("This is a smoke test. Its figures are not meaningful.")
-    for suite in args.suites or SUITES:
+    for module in modules:
         with tempfile.TemporaryDirectory(dir=args.disk) as disk, tempfile.TemporaryDirectory(dir=args.memory) as memory:
             options = Options(
                 Path(disk), Path(memory), args.quick, rounds, args.only, round_trips_ms, args.baseline, args.input
             )
-            importlib.import_module(f"benchmarks.{SUITES[suite]}").run(options)
+            module.run(options)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The time for which a commit holds the writer lock on PostgreSQL, and the ceiling of one journal that follows from it."""
+"""The time for which a commit holds the writer lock on PostgreSQL, and the resulting ceiling of one journal."""
 
 import re
 import time
@@ -14,7 +14,7 @@ from benchmarks import measure, servers
 from benchmarks.events.stores import JournalStore
 from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, catch_up, reactions, take
 from benchmarks.jobs.fleet import Load, fleet, new_location
-from tests.support.postgres import Cluster, connect, programs
+from tests.support.postgres import Cluster, connect
 
 EVENTS = [(1, 1, 300), (8, 1, 800), (64, 1, 2_000), (1, 10, 2_000), (1, 100, 5_000)]
 """The threads, the events per call and the number of events of each row."""
@@ -165,8 +165,7 @@ def _jobs(options: measure.Options, cluster: Cluster) -> None:
 
 def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
-    if not (measure.installed_version("psycopg") and programs()):
-        print("\nSkipped the writer lock, which needs psycopg and a PostgreSQL installation.")
+    if not servers.has_postgres():
         return
     with servers.primary(options.disk) as cluster:
         for name, part in (("events", _events), ("backlogs", _backlogs), ("jobs", _jobs)):

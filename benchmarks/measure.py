@@ -18,7 +18,15 @@ from typing import Any, TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-RATIO_COLUMNS = ("Ratio, min / median / max", "Target")
+RATIO_COLUMN = "Ratio, min / median / max"
+_REQUIREMENTS = {
+    "absurd-sdk": "absurd-sdk absurdctl",
+    "eventsourcing": "'eventsourcing<10'",
+    "pgqueuer": "'pgqueuer[asyncpg]'",
+    "psycopg": "'psycopg[binary,pool]'",
+    "starlette": "'.[ui,http]'",
+}
+"""The arguments of `pip install` for the optional packages that need more than their name."""
 
 
 @dataclass(frozen=True)
@@ -48,11 +56,12 @@ def progress(step: str) -> None:
 
 
 def installed_version(package: str) -> str | None:
-    """Return the version of an optional package, or print that it is skipped."""
+    """Return the version of an optional package, or print how to install it."""
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
-        print(f"\nSkipped {package}, which is not installed.")
+        requirement = _REQUIREMENTS.get(package, package)
+        print(f"\nSkipped {package}, which is not installed; to include it, run `pip install {requirement}`.")
         return None
 
 
@@ -90,6 +99,11 @@ def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> list[f
 
 def flush_time(directory: Path) -> str:
     """Return a sentence with the median time to overwrite and flush one page. Print it with every wall-clock figure."""
+    return f"One flush took {flush_seconds(directory) * 1000:.2f} ms."
+
+
+def flush_seconds(directory: Path) -> float:
+    """Return the median time to overwrite and flush one page."""
     flush, times = getattr(os, "fdatasync", os.fsync), []
     with (directory / "flush").open("wb", buffering=0) as file:
         for _ in range(100):
@@ -101,7 +115,7 @@ def flush_time(directory: Path) -> str:
             file.write(b"x" * 4096)
             flush(file)
             times.append(time.perf_counter() - start)
-    return f"One flush took {median(times) * 1000:.2f} ms."
+    return median(times)
 
 
 def spread(values: Sequence[float], spec: str = ".1f") -> str:
@@ -109,34 +123,23 @@ def spread(values: Sequence[float], spec: str = ".1f") -> str:
     return f"{min(values):{spec}} / **{median(values):{spec}}** / {max(values):{spec}}"
 
 
-def at_most(value: float, target: float) -> str:
-    """Format an upper limit and whether the value meets it."""
-    return f"≤ {target:g}: {'met' if value <= target else '**missed**'}"
-
-
-def at_least(value: float, target: float) -> str:
-    """Format a lower limit and whether the value meets it."""
-    return f"≥ {target:g}: {'met' if value >= target else '**missed**'}"
-
-
-def compare(rates: Sequence[float], baseline: Sequence[float], target: float | None = None) -> list[str]:
-    """Return four cells: both median rates, their ratio, and whether it reaches the target if there is one."""
+def compare(rates: Sequence[float], baseline: Sequence[float]) -> list[str]:
+    """Return three cells: both median rates, and their ratio."""
     ratio = ratios(rates, baseline)
-    verdict = "" if target is None else at_least(median(ratio), target)
-    return [f"{median(rates):,.0f}", f"{median(baseline):,.0f}", spread(ratio, ".2f"), verdict]
+    return [f"{median(rates):,.0f}", f"{median(baseline):,.0f}", spread(ratio, ".2f")]
 
 
-def growth(before: Sequence[float], after: Sequence[float], target: float) -> list[str]:
-    """Return four cells: both median times, their ratio, and whether it stays within the target."""
+def growth(before: Sequence[float], after: Sequence[float]) -> list[str]:
+    """Return three cells: both median times, and their ratio."""
     ratio = ratios(after, before)
     medians = [f"{median(series):.2f}" for series in (before, after)]
-    return [*medians, spread(ratio, ".2f"), at_most(median(ratio), target)]
+    return [*medians, spread(ratio, ".2f")]
 
 
 def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Print a paragraph and a Markdown table."""
     print(f"\n{caption}\n")
-    for row in (header, ["---"] * len(header), *rows):
+    for row in (header, ["-" * len(title) for title in header], *rows):
         print(f"| {' | '.join(row)} |", flush=True)
 
 

@@ -13,12 +13,21 @@ from multiprocessing import get_context
 from pathlib import Path
 from statistics import median
 
+from benchmarks import measure
 from tests.support import postgres
 from tests.support.threads import wait_until
 
 DEFAULTS = {"shared_buffers": "128MB", "max_wal_size": "1GB", "min_wal_size": "80MB"}
 """PostgreSQL's defaults for the settings that the tests reduce."""
 _CONNECTIONS_MAX = 300
+
+
+def has_postgres() -> bool:
+    """Return whether the server and its driver are installed, and print what to install if they are not."""
+    if not postgres.programs():
+        print("\nSkipped PostgreSQL; to include it, install the server, for example with `apt install postgresql`.")
+        return False
+    return measure.installed_version("psycopg") is not None
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Reactions and read models: the gain from more workers, memory over a long backlog, and the cost of an idle service."""
+"""Reactions and read models: the gain from more workers, memory over a long backlog, and an idle service's cost."""
 
 import contextlib
 import multiprocessing
@@ -89,11 +89,11 @@ def _workers(options: measure.Options, places: Places) -> None:
     rows = []
     for store, place in places.items():
         rates = measure.in_rounds({each: partial(_drain_rate, place, count, each) for each in (3, 1)}, options.rounds)
-        rows.append([store, *measure.compare(rates[3], rates[1], 2)])
+        rows.append([store, *measure.compare(rates[3], rates[1])])
     measure.print_table(
         f"Events per second over a backlog of {count:,}, with {SLOTS} slots in each worker and a provider that takes "
         f"{PROVIDER_SECONDS * 1000:.0f} ms. {measure.flush_time(options.disk)}",
-        ["Store", "Three workers", "One worker", *measure.RATIO_COLUMNS],
+        ["Store", "Three workers", "One worker", measure.RATIO_COLUMN],
         rows,
     )
 
@@ -130,8 +130,8 @@ def _memory(options: measure.Options, _: Places) -> None:
     growth = max(samples) / samples[0]
     measure.print_table(
         "A worker's private memory in MiB on LMDB, by the number of events to which it has reacted.",
-        [*(f"{mark:,}" for mark in marks), "Highest / first", "Target"],
-        [[*(f"{each:.1f}" for each in samples), f"{growth:.2f}", measure.at_most(growth, 1.1)]],
+        [*(f"{mark:,}" for mark in marks), "Highest / first"],
+        [[*(f"{each:.1f}" for each in samples), f"{growth:.2f}"]],
     )
 
 
@@ -156,9 +156,9 @@ def _idle(options: measure.Options, places: Places) -> None:
     for store, place in places.items():
         with new_location(place) as location:
             percent = _idle_percent(location, options.disk / f"{store}.db", 0.1 if options.quick else 6)
-        rows.append([store, f"{percent:.2f}", measure.at_most(percent, 3)])
+        rows.append([store, f"{percent:.2f}"])
     caption = "An idle worker with ten reactions, and three read models in SQLite. The server's CPU time is excluded."
-    measure.print_table(caption, ["Store", "CPU, % of a core", "Target"], rows)
+    measure.print_table(caption, ["Store", "CPU, % of a core"], rows)
 
 
 def run(options: measure.Options) -> None:

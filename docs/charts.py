@@ -131,7 +131,8 @@ def wins(columns: list[Column]) -> str:
     functions = sum(rates.own > rates.peers[-1] for rates in rows)
     both = sum(rates.own > max(rates.peers) for rates in rows)
     return (
-        f"Of the {len(rows)} comparisons of events other than the command, effect-journal wins {default} against the default, "
+        f"Of the {len(rows)} comparisons of events other than the command, "
+        f"effect-journal wins {default} against the default, "
         f"{functions} against the functions and {both} against both."
     )
 

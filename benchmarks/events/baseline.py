@@ -18,8 +18,6 @@ from benchmarks.events import sampler
 CHECKOUT = Path(__file__).resolve().parents[2]
 SAMPLES_PER_ROUND = 12
 IMPORTS_PER_ROUND = 3
-IMPORT_TARGET = 0.85
-"""The highest acceptable ratio of the CPU time of `import journal` to that of version 0.7."""
 _TIMED_IMPORT = "import time; started = time.process_time(); import journal; print(time.process_time() - started)"
 
 
@@ -30,17 +28,17 @@ def print_table(
     samples = 2 if options.quick else SAMPLES_PER_ROUND
     rows = []
     with _started(checkout.resolve()) as old, _started(CHECKOUT) as new:
-        for label, (_, target) in workloads.items():
+        for label in workloads:
             with ExitStack() as stack:
                 cases = {each: stack.enter_context(_sampling(each, label, new_location(stack))) for each in (old, new)}
                 measure.in_rounds(cases, 2)  # Warm up.
                 rounds = [measure.in_rounds(cases, samples) for _ in range(options.rounds)]
             before = [mean(times[old]) for times in rounds]
             after = [mean(times[new]) for times in rounds]
-            rows.append([label, *measure.growth(before, after, target)])
+            rows.append([label, *measure.growth(before, after)])
     measure.print_table(
         f"Microseconds of the calling process's CPU time, with {samples} samples in each round. Lower is better.",
-        ["Call", "Baseline", "Now", *measure.RATIO_COLUMNS],
+        ["Call", "Baseline", "Now", measure.RATIO_COLUMN],
         rows,
     )
 
@@ -54,8 +52,8 @@ def print_import(options: measure.Options, checkout: Path) -> None:
         times = measure.in_rounds(cases, options.rounds * IMPORTS_PER_ROUND)
     measure.print_table(
         "Milliseconds of CPU time in a new process. Lower is better.",
-        ["Statement", "Baseline", "Now", *measure.RATIO_COLUMNS],
-        [["`import journal`", *measure.growth(times["before"], times["after"], IMPORT_TARGET)]],
+        ["Statement", "Baseline", "Now", measure.RATIO_COLUMN],
+        [["`import journal`", *measure.growth(times["before"], times["after"])]],
     )
 
 

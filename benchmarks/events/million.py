@@ -24,7 +24,8 @@ from tests.support.postgres import sql
 BATCH_STREAMS = 40
 COMMANDS = 100
 _SIZE = """
-SELECT sum(pg_total_relation_size(oid)) FROM pg_class WHERE relkind = 'r' AND relnamespace = current_schema::regnamespace
+SELECT sum(pg_total_relation_size(oid)) FROM pg_class
+WHERE relkind = 'r' AND relnamespace = current_schema::regnamespace
 """
 
 
@@ -36,8 +37,8 @@ def print_table(options: measure.Options, new_location: Callable[[ExitStack], st
             columns[f"{count:,} events"] = _measure(new_location(stack), count, options.disk)
     labels = next(iter(columns.values()))
     measure.print_table(
-        f"A journal with streams of {STREAM_EVENTS} events and a warm page cache. In parentheses is the highest private "
-        "memory of the process and its children, which excludes mapped files and any server.",
+        f"A journal with streams of {STREAM_EVENTS} events and a warm page cache. In parentheses is the highest "
+        "private memory of the process and its children, which excludes mapped files and any server.",
         ["Measure", *columns],
         [[label, *(column[label] for column in columns.values())] for label in labels],
     )

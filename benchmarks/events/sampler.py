@@ -23,8 +23,8 @@ import journal
 from journal.testing import ManualClock
 
 Samples = Generator[float, None, None]
-Workloads = dict[str, tuple[Callable[[str], Samples], float]]
-"""The function of each row, and the highest ratio to the baseline that meets its target."""
+Workloads = dict[str, Callable[[str], Samples]]
+"""The function of each row."""
 EVENT = {"type": "deposited", "cents": 100, "reference": "payment-100"}
 COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
 CALLS = 20
@@ -163,24 +163,23 @@ def _job(location: str, *, sleeps: bool) -> Samples:
 
 
 CALLS_COMPARED: Workloads = {
-    "`append`": (_append, 1.05),
-    "`load`, cached": (_load_cached, 1.05),
-    "`load` of 10 events, not cached": (_load_uncached, 1.05),
-    "`read` of 50 events": (_read, 1.05),
-    "`recover`, for each new effect": (_recover, 1.05),
-    "A job with a step and two effects": (partial(_job, sleeps=False), 1.05),
-    "The same with a short sleep": (partial(_job, sleeps=True), 1.05),
+    "`append`": _append,
+    "`load`, cached": _load_cached,
+    "`load` of 10 events, not cached": _load_uncached,
+    "`read` of 50 events": _read,
+    "`recover`, for each new effect": _recover,
+    "A job with a step and two effects": partial(_job, sleeps=False),
+    "The same with a short sleep": partial(_job, sleeps=True),
 }
 STATES_COMPARED: Workloads = {
     f"`load` of a list that grows to {REBUILD_EVENTS} items, for each event": (
-        partial(_rebuild, list, lambda items, event: [*items, event], list[Any]),
-        0.35,
+        partial(_rebuild, list, lambda items, event: [*items, event], list[Any])
     ),
-    "The same for a counter": (partial(_rebuild, int, COUNT.apply, int), 1.0),
-    "The same for a struct with a `Decimal`": (partial(_rebuild, _Account, _deposit, _Account), 1.0),
-    "The same for a dataclass with a set": (partial(_rebuild, _Seen, _see, _Seen), 1.0),
+    "The same for a counter": partial(_rebuild, int, COUNT.apply, int),
+    "The same for a struct with a `Decimal`": partial(_rebuild, _Account, _deposit, _Account),
+    "The same for a dataclass with a set": partial(_rebuild, _Seen, _see, _Seen),
 }
-"""The targets are for version 0.7 as the baseline. A state with a set is still compared after each event."""
+"""A state with a set is still compared after each event."""
 
 
 def main() -> None:
@@ -191,7 +190,7 @@ def main() -> None:
     print(journal.__file__, flush=True)
     for line in sys.stdin:
         label, location = json.loads(line)
-        workload, _ = (CALLS_COMPARED | STATES_COMPARED)[label]
+        workload = (CALLS_COMPARED | STATES_COMPARED)[label]
         with closing(workload(location)) as samples:
             while input() == "sample":
                 print(next(samples), flush=True)

@@ -24,13 +24,13 @@ from benchmarks.events import (
     million,
     sampler,
     tags,
-    targets,
+    wins,
     workloads,
 )
 from benchmarks.events.stores import Store
 from benchmarks.events.systems import open_store
 from benchmarks.events.workloads import SMALL_EVENTS, Round, check
-from tests.support.postgres import programs, sql, with_schema
+from tests.support.postgres import sql, with_schema
 
 FOLLOWED_PER_SECOND = 5
 
@@ -48,7 +48,7 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("recover", "`recover`, new events", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled events", partial(workloads.recover, settled=True)),
     ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
-    ("project", "`project`", partial(workloads.catch_up, effects=False)),
+    ("project", "`project`", partial(workloads.catch_up, effects=False, count=workloads.PROJECTED_EVENTS)),
     ("reactions", "Reactions, one effect per event", workloads.reactions),
     ("sql", "SQL read model, one statement per event", workloads.read_model),
 ]
@@ -71,7 +71,7 @@ class Comparison:
     title: str
     systems: Sequence[str]
     url: str = ""
-    rates: dict[str, targets.Rates] = field(default_factory=dict)
+    rates: dict[str, wins.Rates] = field(default_factory=dict)
     """The results of `run` for small events, by part."""
 
     def run(self, *, is_nearest: bool) -> None:
@@ -134,14 +134,12 @@ class Comparison:
             row = self._row(label, rates, ",.0f")
             if samples is SMALL_EVENTS:
                 self.rates[part] = rates
-                row.append(targets.verdict(self.title, part, rates))
             rows.append(row)
         if rows:
             size = mean(len(msgspec.json.encode(sample)) for sample in samples)
             self._print(
                 f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.",
                 rows,
-                has_targets=samples is SMALL_EVENTS,
             )
 
     def _follow(self) -> None:
@@ -176,11 +174,10 @@ class Comparison:
             with ExitStack() as stack:
                 seen = gaps.count_seen(system, self._new_location(stack), count, self.options.rounds)
             skipped = count * len(seen) - sum(seen)
-            verdict = measure.at_most(skipped, 0) if system == "journal" else ""
-            rows.append([system, ", ".join(map(str, seen)), str(skipped), verdict])
+            rows.append([system, ", ".join(map(str, seen)), str(skipped)])
         measure.print_table(
             f"Events seen by a reader that pages by position, while {gaps.WRITERS} writers append {count:,}.",
-            ["System", "Seen in each round", "Skipped in all", "Target"],
+            ["System", "Seen in each round", "Skipped in all"],
             rows,
         )
 
@@ -194,10 +191,10 @@ class Comparison:
                 history.compact_streams(opened, count)
                 cases[count] = partial(history.request_ms, opened)
             times = measure.in_rounds(cases, self.options.rounds)
-        rows = [["Compacted streams", *measure.growth(times[few], times[many], 1.4)]]
+        rows = [["Compacted streams", *measure.growth(times[few], times[many])]]
         measure.print_table(
             "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
-            ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],
+            ["History", f"After {few}", f"After {many}", measure.RATIO_COLUMN],
             rows,
         )
 
@@ -211,9 +208,10 @@ class Comparison:
                 cases[count] = history.idle_recovery(opened, count)
             times = measure.in_rounds(cases, self.options.rounds)
         measure.print_table(
-            "Milliseconds for a `recover` with nothing to do, from the cursor that the last one returned. Lower is better.",
-            ["History", f"After {few}", f"After {many:,}", *measure.RATIO_COLUMNS],
-            [["Effects", *measure.growth(times[few], times[many], 3)]],
+            "Milliseconds for a `recover` with nothing to do, from the cursor that the last one returned. "
+            "Lower is better.",
+            ["History", f"After {few}", f"After {many:,}", measure.RATIO_COLUMN],
+            [["Effects", *measure.growth(times[few], times[many])]],
         )
 
     def _types(self) -> None:
@@ -227,10 +225,10 @@ class Comparison:
                     for count in (few, many)
                 }
                 times = measure.in_rounds(cases, self.options.rounds)
-            rows.append([label, *measure.growth(times[few], times[many], 1.5)])
+            rows.append([label, *measure.growth(times[few], times[many])])
         measure.print_table(
             "Microseconds of CPU time to read an event, by the number of declared types. Lower is better.",
-            ["Types", f"With {few}", f"With {many}", *measure.RATIO_COLUMNS],
+            ["Types", f"With {few}", f"With {many}", measure.RATIO_COLUMN],
             rows,
         )
 
@@ -242,13 +240,13 @@ class Comparison:
             times = measure.in_rounds(cases, self.options.rounds)
         measure.print_table(
             "Microseconds of this process's CPU time for a request. Lower is better.",
-            ["Request", "`load`, `find`, `append`", "`execute`", *measure.RATIO_COLUMNS],
-            [["Check a balance and store an event", *measure.growth(times["loop"], times["execute"], 1.4)]],
+            ["Request", "`load`, `find`, `append`", "`execute`", measure.RATIO_COLUMN],
+            [["Check a balance and store an event", *measure.growth(times["loop"], times["execute"])]],
         )
 
     def _tags(self) -> None:
         self._progress("Tags")
-        peer_url = self.url if targets.DEFAULT in self.systems else ""
+        peer_url = self.url if wins.DEFAULT in self.systems else ""
         tags.print_reads(self.options, self._new_location, peer_url=peer_url)
         tags.print_appends(self.options, self._new_location)
 
@@ -289,12 +287,10 @@ class Comparison:
                 row += ["", ""]
         return row
 
-    def _print(self, caption: str, rows: Sequence[Sequence[str]], *, has_targets: bool = False) -> None:
+    def _print(self, caption: str, rows: Sequence[Sequence[str]]) -> None:
         header = ["Workload", "Rounds", "journal"]
         for system in self.systems[1:]:
             header += [system, "Ratio"]
-        if has_targets:
-            header.append("Target")
         measure.print_table(caption, header, rows)
 
     def _progress(self, step: str) -> None:
@@ -325,16 +321,14 @@ def run(options: measure.Options) -> None:
     systems = ["journal"]
     if version := measure.installed_version("eventsourcing"):
         print(f"For local files, the journal uses LMDB and eventsourcing {version} uses SQLite.")
-        print("The target of a rate applies to its median ratio to the faster setting of eventsourcing.")
-        systems.append(targets.DEFAULT)
+        systems.append(wins.DEFAULT)
     local = Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"])
     local.run(is_nearest=True)
     rates = {local.title: local.rates}
-    if not (measure.installed_version("psycopg") and programs()):
-        print("\nSkipped the events on PostgreSQL, which need psycopg and a PostgreSQL installation.")
+    if not servers.has_postgres():
         return
     if version:
-        systems.append(targets.FUNCTIONS)
+        systems.append(wins.FUNCTIONS)
     with servers.primary(options.disk) as cluster:
         for milliseconds in options.round_trips_ms:
             title = f"PostgreSQL with a delay of {milliseconds:g} ms" if milliseconds else "PostgreSQL"
@@ -342,4 +336,5 @@ def run(options: measure.Options) -> None:
                 comparison = Comparison(options, title, systems, url)
                 comparison.run(is_nearest=milliseconds == min(options.round_trips_ms))
             rates[title] = comparison.rates
-    targets.print_wins(rates)
+    if not options.quick:
+        wins.print_wins(rates)

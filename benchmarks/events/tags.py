@@ -67,15 +67,14 @@ def print_reads(options: measure.Options, new_location: NewLocation, *, peer_url
         times = _in_samples(options, cases)
 
     ours = times.pop(TAGGED)
-    rows = [[TAGGED, f"{median(ours):.3f}", "", ""]]
+    rows = [[TAGGED, f"{median(ours):.3f}", ""]]
     for name, theirs in times.items():
         ratios = measure.ratios(ours, theirs)
-        verdict = measure.at_most(median(ratios), 1) if name.startswith("eventsourcing") else ""
-        rows.append([name, f"{median(theirs):.3f}", measure.spread(ratios, ".2f"), verdict])
+        rows.append([name, f"{median(theirs):.3f}", measure.spread(ratios, ".2f")])
     measure.print_table(
         f"Milliseconds to read {FOUND_EVENTS} events among {count:,}. Lower is better. "
         "A ratio is the time of the first row divided by that of its own.",
-        ["Read", "Milliseconds", *measure.RATIO_COLUMNS],
+        ["Read", "Milliseconds", measure.RATIO_COLUMN],
         rows,
     )
 
@@ -98,7 +97,7 @@ def print_appends(options: measure.Options, new_location: NewLocation) -> None:
     ratios = measure.ratios(times["tagged"], times["plain"])
     measure.print_table(
         "Microseconds of this process's CPU time. Lower is better.",
-        ["Call", "Without a tag", "With a tag", measure.RATIO_COLUMNS[0]],
+        ["Call", "Without a tag", "With a tag", measure.RATIO_COLUMN],
         [["`append`", *medians, measure.spread(ratios, ".2f")]],
     )
 

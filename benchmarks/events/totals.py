@@ -5,8 +5,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.support import postgres
-
 ROWS = 100
 
 
@@ -25,6 +23,8 @@ class Totals:
     def connect(self) -> Any:
         """Return a new connection."""
         if self._schema:
+            from tests.support import postgres  # This imports pytest, which the default suite must not need.
+
             return postgres.connect(self._location)
         db = sqlite3.connect(Path(self._location, "events.db"), check_same_thread=False)
         db.execute("PRAGMA journal_mode = WAL")

@@ -172,9 +172,9 @@ def rebuild(store: Store, samples: Sequence[Any], *, copy: bool = False) -> Roun
     return run
 
 
-def catch_up(store: Store, samples: Sequence[Any], *, effects: bool) -> Round:
+def catch_up(store: Store, samples: Sequence[Any], *, effects: bool, count: int = BATCH_EVENTS) -> Round:
     """Start a consumer, and wait until it has handled a backlog. It runs an effect per event or keeps a read model."""
-    events = take(samples, BATCH_EVENTS if effects else PROJECTED_EVENTS)
+    events = take(samples, count)
     running = store.consuming if effects else store.projecting
     numbers = itertools.count()
 
@@ -201,7 +201,7 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool) -> Round:
     return run
 
 
-def reactions(store: Store, samples: Sequence[Any]) -> Round:
+def reactions(store: Store, samples: Sequence[Any], *, count: int = BATCH_EVENTS) -> Round:
     """Run a reaction with one effect for each event of a backlog. Each event has its own stream."""
     events, numbers = itertools.cycle(samples), itertools.count()
     sent: list[Any] = []
@@ -211,10 +211,10 @@ def reactions(store: Store, samples: Sequence[Any]) -> Round:
     def run() -> float:
         sent.clear()
         event = next(events)
-        store.append_across([f"stream-{next(numbers)}" for _ in range(BATCH_EVENTS)], event, 0)
+        store.append_across([f"stream-{next(numbers)}" for _ in range(count)], event, 0)
         seconds = _drain_seconds(store)
-        check(store, sent, [event] * BATCH_EVENTS)
-        return BATCH_EVENTS / seconds
+        check(store, sent, [event] * count)
+        return count / seconds
 
     return run
 
@@ -241,9 +241,9 @@ def _drain_seconds(store: Store) -> float:
     return time.perf_counter() - started
 
 
-def recover(store: Store, samples: Sequence[Any], *, settled: bool) -> Round:
+def recover(store: Store, samples: Sequence[Any], *, settled: bool, count: int = BATCH_EVENTS) -> Round:
     """Recover events with one effect each. If they are `settled`, their effects have already run."""
-    events, numbers = take(samples, BATCH_EVENTS), itertools.count()
+    events, numbers = take(samples, count), itertools.count()
     sent: list[Any] = []
     cursor = 0
 

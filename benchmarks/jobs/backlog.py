@@ -127,14 +127,13 @@ def _measure_worker(path: Path, seconds: float) -> tuple[float, ...]:
     return startup * 1000, memory.rss / 1e6, (memory.rss - getattr(memory, "shared", 0)) / 1e6, *rates
 
 
-def _row(name: str, small: list[float], large: list[float], verdict: Callable[[float], str]) -> list[str]:
+def _row(name: str, small: list[float], large: list[float]) -> list[str]:
     ratio = measure.ratios(large, small)
     return [
         name,
         f"{median(small):,.1f}",
         f"{median(large):,.1f}",
         measure.spread(ratio, ".2f"),
-        verdict(median(ratio)),
     ]
 
 
@@ -145,17 +144,16 @@ def _worker_rows(processes: ProcessPoolExecutor, options: measure.Options) -> li
         seconds = 0 if options.quick else 0.3
         empty.append(processes.submit(_measure_worker, path, seconds).result())
         full.append(processes.submit(_measure_worker, options.disk / "suspended", seconds).result())
-    cost, rate = partial(measure.at_most, target=1.5), partial(measure.at_least, target=0.7)
-    measures = {
-        "ms to open the journal and complete a job": cost,
-        "Resident memory, MB": cost,
-        "The same without mapped files": cost,
-        "Jobs per second, one at a time": rate,
-        f"Jobs per second, {THREADS} in flight": rate,
-    }
+    measures = [
+        "ms to open the journal and complete a job",
+        "Resident memory, MB",
+        "The same without mapped files",
+        "Jobs per second, one at a time",
+        f"Jobs per second, {THREADS} in flight",
+    ]
     return [
-        _row(name, [sample[index] for sample in empty], [sample[index] for sample in full], verdict)
-        for index, (name, verdict) in enumerate(measures.items())
+        _row(name, [sample[index] for sample in empty], [sample[index] for sample in full])
+        for index, name in enumerate(measures)
     ]
 
 
@@ -212,13 +210,14 @@ def _print_pages(options: measure.Options, count: int, cluster: postgres.Cluster
         for name, pair in _queries(stack, places).items():
             cases = {query: partial(_cpu_ms, query, cluster, 1 if options.quick else 100) for query in pair}
             few, many = measure.in_rounds(cases, options.rounds).values()
-            rows.append(_row(f"`{name}`", few, many, partial(measure.at_most, target=2)))
+            rows.append(_row(f"`{name}`", few, many))
             if cluster:
                 rows[-1].append(" and ".join(str(_round_trips(query)) for query in pair))
     where = "On PostgreSQL, including the server's CPU time." if cluster else "On LMDB."
     measure.print_table(
-        f"CPU time in ms of `Admin.status` and of each page of the web interface, by the number of finished jobs. {where}",
-        ["Query", "1,000", f"{count:,}", *measure.RATIO_COLUMNS, *(["Round trips"] if cluster else [])],
+        "CPU time in ms of `Admin.status` and of each page of the web interface, "
+        f"by the number of finished jobs. {where}",
+        ["Query", "1,000", f"{count:,}", measure.RATIO_COLUMN, *(["Round trips"] if cluster else [])],
         rows,
     )
 
@@ -232,7 +231,7 @@ def _print_worker(options: measure.Options, count: int) -> None:
                 "Measure",
                 "Empty journal",
                 f"{count:,} sleeping and {count // 100:,} parked jobs",
-                *measure.RATIO_COLUMNS,
+                measure.RATIO_COLUMN,
             ],
             _worker_rows(processes, options),
         )
@@ -246,6 +245,6 @@ def run(options: measure.Options) -> None:
         _print_worker(options, count)
     if options.selects("pages-lmdb"):
         _print_pages(options, count)
-    if options.selects("pages-postgres") and postgres.programs() and measure.installed_version("psycopg"):
+    if options.selects("pages-postgres") and servers.has_postgres():
         with servers.primary(options.disk) as cluster:
             _print_pages(options, count, cluster)

@@ -31,7 +31,7 @@ class Count(NamedTuple):
 
     name: str
     value: float
-    target: float
+    maximum: float
 
 
 @contextlib.contextmanager
@@ -222,8 +222,8 @@ FEATURES: dict[str, tuple[Declare, float]] = {
 
 def features(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
     """Drain a backlog of each kind of job with one worker. Polls are included."""
-    for name, (declare, target) in FEATURES.items():
-        yield Count(f"Round trips per job with {name}", len(_drain_backlog(new_url(), declare, jobs)) / jobs, target)
+    for name, (declare, maximum) in FEATURES.items():
+        yield Count(f"Round trips per job with {name}", len(_drain_backlog(new_url(), declare, jobs)) / jobs, maximum)
 
 
 def wake_up(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:

@@ -18,7 +18,7 @@ import psutil
 
 from benchmarks import measure, servers
 from benchmarks.jobs import worker
-from tests.support.postgres import Cluster, programs, sql
+from tests.support.postgres import Cluster, sql
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 _DRAIN_SECONDS_MAX = 120
@@ -31,7 +31,7 @@ Places = dict[str, Cluster | Path]
 
 
 class Load(NamedTuple):
-    """The jobs of one measurement and the workers that run them. `job` is a name that `benchmarks.jobs.worker` knows."""
+    """The jobs of one measurement and the workers that run them. `job` is a name from `benchmarks.jobs.worker`."""
 
     system: str
     job: str
@@ -208,7 +208,7 @@ def run_on_both_stores(options: measure.Options, parts: dict[str, Callable[[meas
     """Run the parts whose names match `--only`. A quick run uses only LMDB, as does a machine without PostgreSQL."""
     with contextlib.ExitStack() as stack:
         places: Places = {"LMDB": options.disk}
-        if not options.quick and measure.installed_version("psycopg") and programs():
+        if not options.quick and servers.has_postgres():
             places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
         for name, part in parts.items():
             if options.selects(name):

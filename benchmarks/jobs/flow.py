@@ -75,10 +75,10 @@ def _rate_limit_rows(store: str, location: str, count: int, workers: int) -> Ite
     most = max(bisect_left(starts, start + SECOND) - index for index, start in enumerate(starts))
     used = 100 * (count - RATE) / RATE / ((starts[-1] - starts[0]) / SECOND)
     executions = max(Counter(claim["op_id"] for claim in claims if claim["handler"] == "limited").values())
-    yield [store, "Most starts in any second", str(most), measure.at_most(most, RATE)]
-    yield [store, "% of the rate used", f"{used:.1f}", measure.at_least(used, 90)]
-    yield [store, "Most executions of one job", str(executions), measure.at_most(executions, 3)]
-    yield [store, "Longest wait of a job without the limit, s", f"{max(delays):.2f}", measure.at_most(max(delays), 1)]
+    yield [store, "Most starts in any second", str(most)]
+    yield [store, "% of the rate used", f"{used:.1f}"]
+    yield [store, "Most executions of one job", str(executions)]
+    yield [store, "Longest wait of a job without the limit, s", f"{max(delays):.2f}"]
 
 
 def _rate_limit(options: measure.Options, places: Places) -> None:
@@ -88,7 +88,7 @@ def _rate_limit(options: measure.Options, places: Places) -> None:
         with new_location(place) as location:
             rows += _rate_limit_rows(store, location, count, workers)
     caption = f"{count:,} jobs under `rate=({RATE}, 1)`, with {workers} worker processes."
-    measure.print_table(caption, ["Store", "Measure", "Result", "Target"], rows)
+    measure.print_table(caption, ["Store", "Measure", "Result"], rows)
 
 
 def _cpu_per_child(place: Cluster | Path, count: int) -> float:
@@ -116,10 +116,10 @@ def _children(options: measure.Options, places: Places) -> None:
         costs = measure.in_rounds(cases, options.rounds)
         ratio = measure.ratios(costs[many], costs[few])
         times = [f"{median(costs[count]) * 1e6:,.0f}" for count in (few, many)]
-        rows.append([store, *times, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 2)])
+        rows.append([store, *times, measure.spread(ratio, ".2f")])
     measure.print_table(
         "A worker's CPU time in µs per child of one parent, which is woken at most once.",
-        ["Store", f"{few:,} children", f"{many:,} children", *measure.RATIO_COLUMNS],
+        ["Store", f"{few:,} children", f"{many:,} children", measure.RATIO_COLUMN],
         rows,
     )
 
@@ -142,10 +142,10 @@ def _idle(options: measure.Options, _: Places) -> None:
         left = sum(map(store.count, (LIMITS, SLOTS, SATURATED, TIMERS, WAITERS)))
     measure.print_table(
         f"An idle worker on LMDB with {schedules:,} schedules, after jobs with {values:,} `by` values.",
-        ["Measure", "Result", "Target"],
+        ["Measure", "Result"],
         [
-            ["CPU, % of a core", f"{percent:.2f}", measure.at_most(percent, 2)],
-            ["Index rows of limits that remain", str(left), measure.at_most(left, 0)],
+            ["CPU, % of a core", f"{percent:.2f}"],
+            ["Index rows of limits that remain", str(left)],
         ],
     )
 

@@ -9,10 +9,9 @@ from typing import Any
 from benchmarks import measure, servers
 from journal import App
 from journal.testing import ManualClock
-from tests.support.postgres import programs, with_schema
+from tests.support.postgres import with_schema
 
 DAY = 86_400
-BYTES_PER_JOB_MAX = {"LMDB": 250, "PostgreSQL": 500}
 
 
 class Service:
@@ -57,20 +56,20 @@ def _rows(store: str, locations: list[Any], options: measure.Options) -> Iterato
         before, after = service.run_days(counted, daily), service.run_days(2 * counted, daily)
     size = (after - before) / (2 * counted * daily)
     name = f"Bytes per job from {counted * daily:,} to {3 * counted * daily:,} jobs, without `forget_after`"
-    yield [store, name, f"{size:.0f}", measure.at_most(size, BYTES_PER_JOB_MAX[store])]
+    yield [store, name, f"{size:.0f}"]
 
     with contextlib.closing((service := Service(locations[1], forget_after=10 * DAY)).app):
         before, after = service.run_days(days, daily), service.run_days(2 * days, daily)
     percent = 100 * (after - before) / before
     name = f"Growth in % from {days * daily:,} to {3 * days * daily:,} jobs, with a `forget_after` of 10 days"
-    yield [store, name, f"{percent:.1f} ({before / 1e6:.1f} to {after / 1e6:.1f} MB)", measure.at_most(percent, 10)]
+    yield [store, name, f"{percent:.1f} ({before / 1e6:.1f} to {after / 1e6:.1f} MB)"]
 
 
 def run(options: measure.Options) -> None:
     """Print the figures of each store."""
-    caption, header = "Storage with a retention of one day.", ["Store", "Measure", "Result", "Target"]
+    caption, header = "Storage with a retention of one day.", ["Store", "Measure", "Result"]
     measure.print_table(caption, header, list(_rows("LMDB", [options.memory / name for name in "ab"], options)))
-    if measure.installed_version("psycopg") and programs():
+    if servers.has_postgres():
         with servers.primary(options.disk) as cluster:
             urls = [with_schema(cluster.url, name) for name in "ab"]
             measure.print_table(caption, header, list(_rows("PostgreSQL", urls, options)))

@@ -19,7 +19,7 @@ from benchmarks.jobs import counts
 from benchmarks.jobs.fleet import Fleet, Load, Saturation, fleet
 from benchmarks.jobs.worker import CALL_SECONDS, FULL_LIMIT
 from journal import App
-from tests.support.postgres import Cluster, programs, with_schema
+from tests.support.postgres import Cluster, with_schema
 
 SLEEP_SECONDS = 86_400
 THREADS = 64
@@ -33,14 +33,13 @@ SIMPLE_JOBS = {
 }
 """The systems that run each kind of job, and a number of jobs that takes each more than a second."""
 BASELINE_JOBS = {"no-op": 1_500, "effects": 300, "realistic": 160}
-DBOS_TARGET = 1.8
-PEER_COLUMNS = ("Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", *measure.RATIO_COLUMNS)
+PEER_COLUMNS = ("Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", measure.RATIO_COLUMN)
 LIMIT_SLOTS = 16
 LIMIT_RATE_MAX = FULL_LIMIT / (2 * CALL_SECONDS)
 
 
 class Service:
-    """An app whose jobs run three effects and return their start time. The orders `sleep` and `fail` suspend the job."""
+    """An app whose jobs run three effects and return their start time. The orders `sleep` and `fail` suspend a job."""
 
     def __init__(self, path: Path | str, **options: Any) -> None:
         quiet = logging.getLogger(__name__)
@@ -89,14 +88,10 @@ def _print_idle_worker(path: Path, *, quick: bool) -> None:
         delays = other.submit(_latencies_ms, path, 2 if quick else 30).result()
     measure.print_table(
         "An idle worker on LMDB.",
-        ["Measure", "Result", "Target"],
+        ["Measure", "Result"],
         [
-            ["CPU, % of a core", f"{percent:.2f}", measure.at_most(percent, 1)],
-            [
-                "ms from `submit` in another process to the start, min / median / max",
-                measure.spread(delays),
-                measure.at_most(median(delays), 100),
-            ],
+            ["CPU, % of a core", f"{percent:.2f}"],
+            ["ms from `submit` in another process to the start, min / median / max", measure.spread(delays)],
         ],
     )
 
@@ -127,22 +122,22 @@ def _waiters(options: measure.Options) -> None:
     ratio = measure.ratios(costs[many], costs[few])
     measure.print_table(
         "CPU time per job, by the number of tasks that wait in `result_async`.",
-        ["Measure", *measure.RATIO_COLUMNS],
-        [[f"{many:,} against {few}", measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 1.7)]],
+        ["Measure", measure.RATIO_COLUMN],
+        [[f"{many:,} against {few}", measure.spread(ratio, ".2f")]],
     )
 
 
 def _limit_rows(results: dict[str, list[Saturation]]) -> Iterator[list[str]]:
     rates = {system: [each.rate() for each in rounds] for system, rounds in results.items()}
     for system, rounds in results.items():
-        yield [f"Jobs per second, {system}", measure.spread(rates[system]), ""]
-        yield [f"Most calls at once, {system}", str(max(each.most_at_once() for each in rounds)), ""]
+        yield [f"Jobs per second, {system}", measure.spread(rates[system])]
+        yield [f"Most calls at once, {system}", str(max(each.most_at_once() for each in rounds))]
     shares = [100 * rate / LIMIT_RATE_MAX for rate in rates["journal"]]
-    yield ["% of the limit used", measure.spread(shares, ".0f"), measure.at_least(median(shares), 60)]
+    yield ["% of the limit used", measure.spread(shares, ".0f")]
     if "dbos" in rates:
-        yield ["Rate against DBOS", *measure.compare(rates["journal"], rates["dbos"], 1.5)[2:]]
+        yield ["Rate against DBOS", *measure.compare(rates["journal"], rates["dbos"])[2:]]
     delays = [1000 * delay for each in results["journal"] for delay in each.plain_delays]
-    yield ["ms from `submit` to the start of a plain job", measure.spread(delays, ",.0f"), ""]
+    yield ["ms from `submit` to the start of a plain job", measure.spread(delays, ",.0f")]
 
 
 class OnPostgres:
@@ -171,8 +166,8 @@ class OnPostgres:
             return
         new_url = lambda: with_schema(self.cluster.url, f"s{secrets.token_hex(4)}")  # noqa: E731 - passed on
         found = [count for count_of in counts.MEASURES for count in count_of(new_url)]
-        rows = [[count.name, f"{count.value:.3g}", measure.at_most(count.value, count.target)] for count in found]
-        measure.print_table("Counts on PostgreSQL.", ["Measure", "Result", "Target"], rows)
+        rows = [[count.name, f"{count.value:.3g}"] for count in found]
+        measure.print_table("Counts on PostgreSQL.", ["Measure", "Result"], rows)
 
     def peers(self) -> None:
         """Compare the rates at which one and four workers drain a backlog of realistic jobs, at each distance."""
@@ -191,12 +186,13 @@ class OnPostgres:
                     setting = ["realistic", str(workers), str(loads[0].concurrency)]
                     own = rates["journal", workers]
                     if version:
-                        rows.append(
-                            [f"dbos {version}", *setting, *measure.compare(own, rates["dbos", workers], DBOS_TARGET)]
-                        )
+                        rows.append([f"dbos {version}", *setting, *measure.compare(own, rates["dbos", workers])])
                     if workers > 1:
-                        rows.append(["journal, one worker", *setting, *measure.compare(own, rates["journal", 1], 0.9)])
-                caption = "Jobs per second from a backlog on PostgreSQL with default durability. The server shares the machine."
+                        rows.append(["journal, one worker", *setting, *measure.compare(own, rates["journal", 1])])
+                caption = (
+                    "Jobs per second from a backlog on PostgreSQL with default durability. "
+                    "The server shares the machine."
+                )
                 measure.print_table(f"{caption} {self._conditions(url)}", PEER_COLUMNS, rows)
 
     def simple(self) -> None:
@@ -228,10 +224,10 @@ class OnPostgres:
                 cases = {load.system: partial(self._saturate, load, url) for load in loads}
                 results = measure.in_rounds(cases, self.options.rounds)
                 measure.print_table(
-                    f"{jobs} jobs of two calls of {CALL_SECONDS * 1000:g} ms under a concurrency limit of {FULL_LIMIT}, "
-                    f"which allows {LIMIT_RATE_MAX:g} jobs per second. Workers: {workers}, with {LIMIT_SLOTS} slots "
-                    f"each. {self._conditions(url)}",
-                    ["Measure", "Result", "Target"],
+                    f"{jobs} jobs of two calls of {CALL_SECONDS * 1000:g} ms under a concurrency limit "
+                    f"of {FULL_LIMIT}, which allows {LIMIT_RATE_MAX:g} jobs per second. "
+                    f"Workers: {workers}, with {LIMIT_SLOTS} slots each. {self._conditions(url)}",
+                    ["Measure", "Result"],
                     _limit_rows(results),
                 )
 
@@ -261,7 +257,7 @@ class OnPostgres:
             measure.print_table(
                 f"CPU time in µs per job of a worker with `concurrency={CONCURRENCY}` and its server. "
                 f"{self._conditions(url)}",
-                ["Job", "Now", "Baseline", measure.RATIO_COLUMNS[0]],
+                ["Job", "Now", "Baseline", measure.RATIO_COLUMN],
                 rows,
             )
 
@@ -272,8 +268,7 @@ def run(options: measure.Options) -> None:
         if options.selects(name):
             measure.progress(name)
             part(options)
-    if not (measure.installed_version("psycopg") and programs()):
-        print("\nSkipped the jobs on PostgreSQL, which need psycopg and a PostgreSQL installation.")
+    if not servers.has_postgres():
         return
     with servers.primary(options.disk) as cluster, fleet(max(WORKERS) + 1) as workers:
         suite = OnPostgres(options, cluster, workers)

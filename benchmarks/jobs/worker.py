@@ -1,6 +1,6 @@
 """A worker process of one job system, which `benchmarks.jobs.fleet` drives through its standard input.
 
-It imports nothing else from `benchmarks`, and only names that the baseline has too, so that it can also run that version.
+It imports nothing else from `benchmarks`, and only names that the baseline has too, so that it can run that version.
 To add a system, write a class with the methods of `Journal`, and list it in `SYSTEMS`.
 """
 

@@ -17,11 +17,9 @@ from benchmarks import measure, servers
 from benchmarks.jobs.fleet import CHECKOUT, new_location
 from benchmarks.standby import clients
 from benchmarks.unit.load import prepare_process
-from tests.support.postgres import Cluster, programs
+from tests.support.postgres import Cluster
 
 WRITERS = 16
-TARGET = 0.9
-"""The lowest acceptable ratio to the baseline's rate."""
 _RAMP_UP_SECONDS = 0.2
 """The time for all writers to start, before their appends count."""
 _ROUND_SECONDS = 1.0
@@ -36,8 +34,7 @@ class Processes(NamedTuple):
 
 def run(options: measure.Options) -> None:
     """Print a row for each distance to the standby, and each shape of writers that matches `--only`."""
-    if not (measure.installed_version("psycopg") and programs()):
-        print("\nSkipped the standby, which needs psycopg and a PostgreSQL installation.")
+    if not servers.has_postgres():
         return
     if options.baseline is None:
         print("\nSkipped the standby, which needs --baseline.")
@@ -58,12 +55,12 @@ def run(options: measure.Options) -> None:
                 for shape in shapes:
                     measure.progress(f"standby: {shape}, with a delay of {milliseconds:g} ms")
                     rates = _measure(options, cluster, {"now": new, "baseline": old}, shape)
-                    cells = measure.compare(rates["now"], rates["baseline"], TARGET)
+                    cells = measure.compare(rates["now"], rates["baseline"])
                     rows.append([f"{writers} {shape}", f"{milliseconds:g}", *cells])
     measure.print_table(
         "Single appends per second on PostgreSQL with a synchronous standby, while a worker runs in another process. "
         f"{measure.flush_time(options.disk)}",
-        ["Writers", "Delay of the standby, ms", "Now", "Baseline", *measure.RATIO_COLUMNS],
+        ["Writers", "Delay of the standby, ms", "Now", "Baseline", measure.RATIO_COLUMN],
         rows,
     )
 

@@ -1,4 +1,4 @@
-"""The delays of a unit whose command comes from a process without a worker. `run_round` runs in the worker's process."""
+"""The delays of a unit whose command comes from a process without a worker. `run_round` runs in the worker."""
 
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -12,7 +12,7 @@ _WARM_UP_UNITS = 10
 
 
 class Delays(NamedTuple):
-    """The seconds from the time at which each command was due, until its effect started and until its row was committed."""
+    """The seconds from when each command was due, until its effect started and until its row was committed."""
 
     effects: list[float]
     rows: list[float]

@@ -13,7 +13,7 @@ from benchmarks import measure, servers
 from benchmarks.jobs.fleet import CHECKOUT, Places, new_location, server_cpu_seconds
 from benchmarks.unit import apart, load
 from benchmarks.unit.load import Case, Result
-from tests.support.postgres import Cluster, programs
+from tests.support.postgres import Cluster
 
 CASES = {
     "single": Case("One at a time", 40, waits=True),
@@ -24,13 +24,10 @@ CASES = {
 }
 APART = CASES["fixed"]._replace(units=40)
 """The load of the part `apart`, whose worker is in another process than its commands."""
-FLAT_TARGET = 2.5
-"""The lowest acceptable ratio of the journal's rate to that of DBOS, flat out."""
 PEERS = ("dbos", "eventsourcing")
 _ENDS = ("Until the effect starts", "Until the row")
 """The label of each field of `apart.Delays`."""
-_BASELINE_TARGET = "The median round must be no slower than the baseline's slowest."
-_BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", *measure.RATIO_COLUMNS)
+_BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", measure.RATIO_COLUMN)
 
 
 class System(NamedTuple):
@@ -74,7 +71,7 @@ def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
         places: Places = {"LMDB": options.disk}
         systems = [System(name, "LMDB") for name in checkouts]
         facts = [measure.flush_time(options.disk)]
-        if measure.installed_version("psycopg-pool") and programs():
+        if servers.has_postgres() and measure.installed_version("psycopg-pool"):
             cluster = stack.enter_context(servers.primary(options.disk))
             places["PostgreSQL"] = cluster
             facts.append(servers.round_trip_time(cluster.url))
@@ -148,7 +145,7 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
             for (end, system), before in medians.items()
             if system.name == "baseline"
         ]
-        measure.print_table(f"The same delays against the baseline. {_BASELINE_TARGET}", _BASELINE_COLUMNS, rows)
+        measure.print_table("The same delays against the baseline.", _BASELINE_COLUMNS, rows)
 
 
 def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Delays:
@@ -183,16 +180,6 @@ def _print_case(case: Case, results: Results) -> None:
     )
 
 
-def _against_peer(case: Case, peer: str, ours: list[float], theirs: list[float]) -> list[str]:
-    if peer == "dbos" and case.name == CASES["flat"].name:
-        return measure.compare(ours, theirs, FLAT_TARGET)
-    cells = measure.compare(ours, theirs)
-    if peer == "dbos" and case.name == CASES["single"].name:
-        is_always_ahead = min(measure.ratios(ours, theirs)) > 1
-        cells[-1] = f"> 1 in every round: {'met' if is_always_ahead else '**missed**'}"
-    return cells
-
-
 def _print_peers(results: dict[Case, Results]) -> None:
     rows = []
     for case, systems in results.items():
@@ -201,9 +188,9 @@ def _print_peers(results: dict[Case, Results]) -> None:
         for system, rounds in systems.items():
             if system.name in PEERS:
                 ours = systems[System("journal", system.store)]
-                rows.append([case.name, system.name, *_against_peer(case, system.name, _rates(ours), _rates(rounds))])
+                rows.append([case.name, system.name, *measure.compare(_rates(ours), _rates(rounds))])
     if rows:
-        header = ["Case", "Peer", "Journal", "Peer's rate", *measure.RATIO_COLUMNS]
+        header = ["Case", "Peer", "Journal", "Peer's rate", measure.RATIO_COLUMN]
         measure.print_table("Units per second on PostgreSQL against the other libraries.", header, rows)
 
 
@@ -215,8 +202,7 @@ def _milliseconds(case: Case, rounds: list[Result]) -> list[float]:
 
 def _against_baseline(before: list[float], now: list[float]) -> list[str]:
     ratio = measure.spread(measure.ratios(now, before), ".2f")
-    verdict = measure.at_most(round(median(now), 1), round(max(before), 1))
-    return [measure.spread(before), measure.spread(now), ratio, verdict]
+    return [measure.spread(before), measure.spread(now), ratio]
 
 
 def _print_baseline(results: dict[Case, Results]) -> None:
@@ -228,8 +214,7 @@ def _print_baseline(results: dict[Case, Results]) -> None:
                 now = _milliseconds(case, systems[System("journal", system.store)])
                 rows.append([case.name, system.store, *_against_baseline(before, now)])
     measure.print_table(
-        "Milliseconds of elapsed time per unit, or of median delay if the rate is fixed. Lower is better. "
-        f"{_BASELINE_TARGET}",
+        "Milliseconds of elapsed time per unit, or of median delay if the rate is fixed. Lower is better.",
         _BASELINE_COLUMNS,
         rows,
     )

@@ -10,4 +10,4 @@ from benchmarks.jobs import counts
 
 @pytest.mark.parametrize("measure", counts.MEASURES)
 def test_counts_stay_within_their_targets(measure: Any, new_postgres_url: Callable[[], str]) -> None:
-    assert [count for count in measure(new_postgres_url) if count.value > count.target] == []
+    assert [count for count in measure(new_postgres_url) if count.value > count.maximum] == []

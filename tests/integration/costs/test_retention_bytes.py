@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
-from benchmarks.jobs.retention import BYTES_PER_JOB_MAX, Service
+from benchmarks.jobs.retention import Service
 from tests.support.postgres import sql
+
+BYTES_PER_JOB_MAX = {"LMDB": 250, "PostgreSQL": 500}
 
 JOBS = 300
 

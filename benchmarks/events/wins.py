@@ -1,4 +1,4 @@
-"""The targets for the journal's rates with small events, as ratios to those of `eventsourcing`."""
+"""The number of workloads with small events in which the journal is faster than `eventsourcing`."""
 
 from collections.abc import Mapping, Sequence
 from statistics import median
@@ -11,26 +11,18 @@ Rates = Mapping[str, Sequence[float]]
 DEFAULT = "eventsourcing"
 FUNCTIONS = "eventsourcing with functions"
 SECTIONS = ("Local files", "PostgreSQL", "PostgreSQL with a delay of 2 ms")
-RATIOS = {
-    "append": (0.7, 0.7, 0.85),
-    "threads": (2.5, 1.8, 1.7),
-    "decide": (1.4, 1.0, 0.9),
-    "stream": (3.0, 1.0, 0.95),
-    "rebuild-uncopied": (1.3, 0.9, 0.9),
-    "project": (3.0, 1.1, 1.0),
-}
-"""The lowest ratio to the faster setting, in each of `SECTIONS`."""
-COUNTED_PARTS = (*RATIOS, "batch", "rebuild-copied", "consume")
+COUNTED_PARTS = (
+    "append",
+    "threads",
+    "batch",
+    "decide",
+    "stream",
+    "rebuild-uncopied",
+    "rebuild-copied",
+    "consume",
+    "project",
+)
 """The rows of the chart."""
-WINS = 17
-
-
-def verdict(section: str, part: str, rates: Rates) -> str:
-    """Format a row's target and whether it is met, if it has one."""
-    if section not in SECTIONS or part not in RATIOS or DEFAULT not in rates:
-        return ""
-    ratio = median(measure.ratios(rates["journal"], _faster(rates)))
-    return measure.at_least(ratio, RATIOS[part][SECTIONS.index(section)])
 
 
 def print_wins(sections: Mapping[str, Mapping[str, Rates]]) -> None:
@@ -45,11 +37,11 @@ def print_wins(sections: Mapping[str, Mapping[str, Rates]]) -> None:
     measure.print_table(
         f"The rows in which the journal has the higher median rate, of the chart's {len(rows)} without the command. "
         "Local files have one setting, which counts for each.",
-        ["Setting of eventsourcing", "Rows won", "Target"],
+        ["Setting of eventsourcing", "Rows won"],
         [
-            ["Default", str(default), ""],
-            ["With functions", str(functions), ""],
-            ["The faster one in each row", str(faster), measure.at_least(faster, WINS)],
+            ["Default", str(default)],
+            ["With functions", str(functions)],
+            ["The faster one in each row", str(faster)],
         ],
     )
 
