@@ -1,4 +1,4 @@
-"""`journal demo`: kill a webhook service at random and count duplicated and lost effects.
+"""`journal demo`: kill a webhook service repeatedly and count duplicated and lost effects.
 
 Start with `service`, which shows how an application uses the journal.
 """

@@ -57,7 +57,7 @@ def _parse(line: bytes, seen: dict[str, Delivery]) -> Delivery:
     return delivery
 
 
-def generate_deliveries(seed: int, *, unique: int = 162, repeated: int = 18) -> list[Delivery]:
+def generate_deliveries(seed: int, *, unique: int = 54, repeated: int = 6) -> list[Delivery]:
     """Generate a reproducible list of deliveries that includes redeliveries."""
     rng = random.Random(f"deliveries {seed}")
     deliveries = [

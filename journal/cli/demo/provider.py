@@ -13,7 +13,7 @@ import sqlite3
 import threading
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -33,6 +33,13 @@ class Kind(enum.StrEnum):
     def for_delivery(cls, delivery_id: str) -> "Kind":
         """Return the kind of provider for a delivery ID. Every process gets the same result."""
         return list(cls)[zlib.crc32(delivery_id.encode()) % len(cls)]
+
+
+class Moment(enum.Enum):
+    """A point in a request for an effect at which the service can be killed."""
+
+    BEFORE_EFFECT = enum.auto()
+    AFTER_EFFECT = enum.auto()
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -100,8 +107,11 @@ class Client(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def serve(provider: Provider, seed: int) -> Iterator[int]:
-    """Serve on a free local port, and yield the port. On exit, wait for requests in progress."""
+def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bool]) -> Iterator[int]:
+    """Serve on a free local port, and yield the port. On exit, wait for requests in progress.
+
+    `kill_if_due` is called with the key before and after each effect. If it returns true, the request is dropped.
+    """
     actions = {"/perform": provider.perform, "/find": provider.find, "/cancel": provider.cancel}
     lock = threading.Lock()
 
@@ -115,10 +125,15 @@ def serve(provider: Provider, seed: int) -> Iterator[int]:
 
         def do_POST(self) -> None:
             request = msgspec.json.decode(self.rfile.read(int(self.headers.get("Content-Length", 0))), type=Request)
-            if self.path == "/perform":
+            is_effect = self.path == "/perform"
+            if is_effect:
                 _delay(seed, "request", request)
+                if kill_if_due(request.key, Moment.BEFORE_EFFECT):
+                    return
             with lock:
                 receipt = actions[self.path](request)
+            if is_effect and kill_if_due(request.key, Moment.AFTER_EFFECT):
+                return
             _delay(seed, f"response {self.path}", request)
             self.send_response_only(200)
             self.end_headers()
@@ -133,6 +148,6 @@ def serve(provider: Provider, seed: int) -> Iterator[int]:
 
 
 def _delay(seed: int, stage: str, request: Request) -> None:
-    """Simulate network latency. A few delays are long enough for a request to arrive after the service has restarted."""
+    """Simulate network latency. A few delays are long enough for a request to arrive after a restart."""
     rng = random.Random(f"{seed} {stage} {request}")
     time.sleep(rng.uniform(0.2, 0.6) if rng.random() < _SLOW_PROBABILITY else rng.uniform(0.001, 0.005))

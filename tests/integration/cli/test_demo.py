@@ -4,6 +4,7 @@ import contextlib
 import os
 import pty
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -52,19 +53,47 @@ def test_killed_service_duplicates_and_loses_nothing(
             assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
 
 
-def test_output_ends_with_one_table_and_a_verdict(
+def test_two_kills_make_both_services_without_a_journal_fail(input_path: Path) -> None:
+    (report,) = run_json("demo", "--input", input_path, "--kills", 2, "--seed", 3)
+
+    failures = {
+        service: [sum(counts[column] for counts in result["providers"].values()) for column in ("duplicated", "lost")]
+        for service, result in report["services"].items()
+    }
+    assert failures == {"journal": [0, 0], "app": [0, 0], "mark-after": [1, 0], "mark-before": [0, 1]}
+
+
+def suggested_commands(output: str) -> list[list[str]]:
+    return [shlex.split(arguments) for arguments in re.findall(r"^  journal (\w.*)", output, re.MULTILINE)]
+
+
+def test_suggested_demo_keeps_its_journal_in_a_new_directory(
+    input_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("demo-1").mkdir()
+    short = ("--input", input_path, "--kills", 0, "--seed", 3)
+
+    demo, *inspections = suggested_commands(run("demo", *short).stdout)
+
+    assert run(*demo, *short).exit_code == 0
+    assert [run(*command).exit_code for command in inspections] == [0, 0]
+
+
+def test_output_has_one_table_a_verdict_and_commands_to_try(
     input_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("journal.py").write_text("raise SystemExit('this file must not shadow the library')")
 
-    result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3, "--keep", "kept")
+    result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3, "--keep", "kept files")
 
     assert result.exit_code == 0, result.output
     assert result.stdout.count("received") == 1
     assert "0 contradictions, 0 lines lost to kills" in result.stdout
-    assert result.stdout.endswith("\nPASS: with the journal, 0 duplicated, 0 lost and 0 uncertain after 0 kills.\n")
-    assert run_json("store", "stats", "kept/demo.journal")[0]["effects"] == 36
+    assert "\nPASS: with the journal, 0 duplicated, 0 lost and 0 uncertain after 0 kills.\n" in result.stdout
+    assert [run(*command).exit_code for command in suggested_commands(result.stdout)] == [0, 0]
+    assert run_json("store", "stats", "kept files/demo.journal")[0]["effects"] == 36
 
 
 @pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 4), (0, "lost", 6)])
@@ -140,7 +169,7 @@ def test_unresponsive_service_fails_the_demo(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_provider_rejects_a_cancelled_attempt_that_arrives_late(tmp_path: Path) -> None:
-    with contextlib.closing(Provider(tmp_path / "db")) as provider, serve(provider, 1) as port:
+    with contextlib.closing(Provider(tmp_path / "db")) as provider, serve(provider, 1, lambda *_: False) as port:
         client = Client(port, 1)
         calls = [("cancel", 1), ("perform", 1), ("find", 1), ("perform", 2), ("find", 2), ("cancel", 2)]
 
