@@ -82,9 +82,9 @@ def test_cycle_through_a_concurrent_move_does_not_hang_a_command(open_journal: O
     j.append_across([(PARENT.stream(each.folder), "created", each) for each in moves])
     concurrent_changes.append(lambda: put_b_under_a(j))
 
-    (event,) = j.execute(measure, folders[0], key="1")
+    j.execute(measure, folders[0], key="1")
 
-    assert event.data == Measured(levels_below)
+    assert [event.data for event in j.read("depths")] == [Measured(levels_below)]
     assert j.execute(measure, folders[0], key="1")[0].repeated
 
 
