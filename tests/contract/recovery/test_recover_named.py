@@ -317,8 +317,8 @@ def test_invalid_call_runs_and_saves_nothing(mailer: Mailer) -> None:
         "belongs to all streams": partial(mailer.recover, stream="ann"),
         "belongs to stream 'ann'": partial(mailer.recover, "only ann"),
         "limit needs a position": partial(mailer.recover, limit=1),
-        "start needs a saved cursor": partial(mailer.recover, 0, start="end"),
-        "max_sleep needs a saved cursor": partial(mailer.recover, 0, max_sleep=1),
+        "start='end' needs a saved cursor": partial(mailer.recover, 0, start="end"),
+        "max_sleep=1 needs a saved cursor": partial(mailer.recover, 0, max_sleep=1),
         "max_sleep must be finite": partial(mailer.recover, max_sleep=-1),
     }
 
