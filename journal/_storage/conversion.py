@@ -133,11 +133,9 @@ _PASSED_ADVICE: Final = (
 )
 _HELD_ADVICE: Final = (
     "Calls that are held after a restore. Compare each one with the logged calls in `journal status PATH --full`, and "
-    "decide it. If it must not happen, "
-    "first run `journal cancel PATH JOB --force --reason TEXT` for each job that makes "
-    "it, and then `journal resolve PATH KEY --not-performed held --reason TEXT`. "
-    "That second command alone lets the call "
-    "run. If it has happened under another key, run `journal resolve PATH KEY --accepted RESULT --reason TEXT`"
+    "decide it. If it must not happen, first run `journal cancel PATH JOB --force --reason TEXT` for each job that "
+    "makes it, and then `journal resolve PATH KEY --not-performed held --reason TEXT`. That second command alone lets "
+    "the call run. If it has happened under another key, run `journal resolve PATH KEY --accepted RESULT --reason TEXT`"
 )
 
 _OBSTACLES: Final[list[tuple[Callable[[Reader], Iterable[str]], str]]] = [
