@@ -43,6 +43,8 @@ def main() -> int:
             violations = campaign.finish()
             if not campaign.has_filled_a_limit():
                 violations.append("the widest limit was never full, so it was not tested; run for longer")
+            if not campaign.has_recovered_with_both_apis():
+                violations.append("recover did not perform an effect through each API; run for longer")
             print(campaign.summary())
             print("\n".join(violations) or "all checks hold", flush=True)
             if options.store == "postgres":

@@ -16,6 +16,7 @@ from typing import Final, Self
 
 import msgspec
 
+from journal import Committed
 from tests.faults.chaos.archive import Archive
 from tests.faults.chaos.checks import Checks
 from tests.faults.chaos.client import Client
@@ -37,6 +38,17 @@ SETTLE_SECONDS: Final = 60
 OUTAGE_ERRORS: Final = ("JournalUnavailableError", "JournalBusyError")
 
 Deck = Sequence[Callable[[], None]]
+
+
+def _wait_for_zero(count_left: Callable[[], int]) -> None:
+    """Wait until no work is left, or until its amount has not changed for `SETTLE_SECONDS`."""
+    left, deadline = 0, 0.0
+    while count := count_left():
+        if count != left:
+            left, deadline = count, time.monotonic() + SETTLE_SECONDS
+        if time.monotonic() > deadline:
+            return
+        time.sleep(0.1)
 
 
 class Campaign:
@@ -170,7 +182,10 @@ class Campaign:
         if self._load.raised:
             raise self._load.raised
         with self.client.lock:
-            found = list(self._checks().violations())
+            cursor = self.client.ledger_cursor()
+            checks = self._checks()
+            found = list(checks.violations())
+            found += checks.ledger_violations(self.client.events(), cursor)
             found += self.client.event_violations(is_final=is_final)
         for intent, verdict in self._archive.uncertain:
             if self.client.cause_of(intent, verdict) is None:
@@ -181,17 +196,12 @@ class Campaign:
         return Checks(self.client, self._provider.entries.copy(), self.faults)
 
     def finish(self) -> list[str]:
-        """End the load, wait for all jobs, stop the workers, and return all violations."""
+        """End the load, wait for all jobs and for `recover`, stop the workers, and return all violations."""
         with self.client.lock:
             self.client.is_submitting = False
-        left, deadline = 0, 0.0
-        while (count := len(self.client.unfinished())) and not self._load.is_done:
-            if count != left:
-                left, deadline = count, time.monotonic() + SETTLE_SECONDS
-            if time.monotonic() > deadline:
-                break
-            time.sleep(0.1)
+        _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.unfinished()))
         self._stop_client()
+        _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self.client.wait_for_read_model(SETTLE_SECONDS)
         for worker in self.workers:
             worker.shut_down()
@@ -200,6 +210,10 @@ class Campaign:
             cause = self.client.cause_of(intent, verdict)
             append_line(self._directory / "uncertain.jsonl", {"cause": cause, "intent": intent, "verdict": verdict})
         return self.violations(is_final=True) + self._final_violations() + self._unchecked()
+
+    def _count_unrecovered(self, events: list[Committed]) -> int:
+        cursor = self.client.ledger_cursor()
+        return sum(event.position > cursor for event in events)
 
     def _unchecked(self) -> list[str]:
         checked = {verdict.position for _, verdict in self._archive.uncertain}
@@ -213,6 +227,9 @@ class Campaign:
         """Return whether the provider ever saw all slots of the widest limit in use."""
         return self._checks().times_full()["proof"] > 0
 
+    def has_recovered_with_both_apis(self) -> bool:
+        return all(self._checks().ledger_counts().values())
+
     def _final_violations(self) -> list[str]:
         app = self.client.app
         found = [f"{job.id} did not finish" for job in self.client.unfinished()]
@@ -222,18 +239,26 @@ class Campaign:
                 found.append(f"{info.id} needed an operator without cause: {info}")
             elif info.status not in ("completed", "failed", "cancelled") and not is_late_tick:
                 found.append(f"{info.id} is still {info.status}: {info}")
+        if behind := self._count_unrecovered(self.client.events()):
+            found.append(f"the cursor of recover is {behind} events before the end")
         found += [f"verify found {finding}" for finding in app.journal.verify(deep=True)]
         if not self._is_lossy and app.journal.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in read_lines(self._directory / "events.jsonl"):
             if event["event"] == "worker_failed" and not event["error"].startswith(OUTAGE_ERRORS):
                 found.append(f"a worker logged an error that no outage explains: {event}")
-        return found
+            if event["event"] == "ledger_failed":
+                found.append(f"recover raised an error that no outage explains: {event['error']}")
+        return list(dict.fromkeys(found))  # Every call may raise the same error.
 
     def summary(self) -> str:
         jobs, entries = self.client.jobs.values(), self._provider.entries
         deliveries = self._checks().deliveries
-        events = Counter(event["event"] for event in read_lines(self._directory / "events.jsonl"))
+        logged = read_lines(self._directory / "events.jsonl")
+        events = Counter(event["event"] for event in logged)
+        stops = Counter(event["reason"] for event in logged if event["event"] == "recovery_stopped")
+        recovered = self._checks().ledger_counts()
+        behind = self._count_unrecovered(self.client.events())
         children = sum(key.endswith("/ship") for key in deliveries)
         causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
         redeemed = self.client.app.journal.read(types=Redeemed)
@@ -248,6 +273,8 @@ class Campaign:
             "coupons by winner": dict(Counter(event.data.id.rpartition("-")[2] for event in redeemed)),
             "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
+            "named recover": f"{sum(recovered.values())} effects: {recovered}, and {behind} events left",
+            "stops of recover": dict(stops),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
             "limits were full": self._checks().times_full(),

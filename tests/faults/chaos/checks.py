@@ -4,7 +4,8 @@ import itertools
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from tests.faults.chaos import service
+from journal import Committed
+from tests.faults.chaos import ledger, service
 from tests.faults.chaos.client import Client, Expectation
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Entry
@@ -106,6 +107,31 @@ class Checks:
             if not done or done[0].arrived_at > self._attempts[job.id][0].arrived_at:
                 yield f"{job.id} overtook {earlier.id}"
 
+    def ledger_violations(self, events: list[Committed], cursor: int) -> Iterator[str]:
+        """Check the effects of `recover`, apart from duplicates. `cursor` must be older than the provider's entries."""
+        positions = {key: event.position for event in events for key in ledger.effects_of(event)}
+        for key, position in positions.items():
+            if position <= cursor and key not in self.deliveries:
+                yield f"the cursor of recover has passed {key}, which never happened"
+
+        predecessors = {later: earlier for earlier, later in itertools.pairwise(positions)}
+        done: set[str] = set()
+        for entry in self._entries:
+            request = entry.request
+            earlier = predecessors.get(request.key)
+            is_early = earlier is not None and earlier not in done
+            # Events that a failover has lost can be stored again in another order.
+            if is_early and not self._faults.lost_history(request.started_at, entry.arrived_at):
+                yield f"recover sent {request.key} before {earlier} had happened"
+            if entry.receipt is not None:
+                done.add(request.key)
+
+    def ledger_counts(self) -> dict[str, int]:
+        """Return how many effects `recover` has performed through each API."""
+        requests = [entries[0].request for entries in self.deliveries.values()]
+        counts = Counter(request.text for request in requests if request.action in (ledger.ENROL, ledger.POST))
+        return {api: counts[api] for api in ledger.APIS}
+
     def _sweeps(self) -> Iterator[str]:
         """Check that each job of the schedule with `overlap=False` starts after the previous one's last effect."""
         names = [name for name in self._attempts if name.startswith("sweep-")]
@@ -130,10 +156,11 @@ class Checks:
         """Check that a throttled call waits, unless a fault lost the answer or `resume` may have ended the delay."""
         throttled: dict[str, Entry] = {}
         pausable = ("ship", "stamp", "issue")  # The last two share a limit.
+        exempt = (*pausable, ledger.ENROL, ledger.POST)  # A call of `recover` does not know another one's delay.
         for entry in self._entries:
             request = entry.request
             earlier = throttled.pop(request.key, None)
-            if entry.outcome == "throttled" and request.action not in pausable:
+            if entry.outcome == "throttled" and request.action not in exempt:
                 throttled[request.key] = entry
             if earlier is None or self._faults.between(
                 earlier.request.started_at, entry.arrived_at, earlier.request.pid

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, Literal, TypeVar
 
 import journal
-from journal import Accepted, NotPerformed
+from journal import Accepted, Committed, NotPerformed
 from journal.admin import Admin
 from journal.errors import (
     EffectConflictError,
@@ -24,7 +24,7 @@ from journal.errors import (
     JournalUnavailableError,
 )
 from journal.values import EffectRecord, JobInfo, LogEntry
-from tests.faults.chaos import coupons, purchases, service
+from tests.faults.chaos import coupons, ledger, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
@@ -334,6 +334,12 @@ class Client:
     def wait_for_read_model(self, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):  # The final check reports the missing events.
             patiently(partial(self._service.read_model.wait, timeout=seconds))
+
+    def events(self) -> list[Committed]:
+        return patiently(lambda: list(self.app.journal.read()))
+
+    def ledger_cursor(self) -> int:
+        return patiently(partial(self.app.journal.cursor, ledger.CURSOR))
 
     # The operator
 

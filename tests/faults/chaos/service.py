@@ -20,10 +20,12 @@ from journal._runtime.handle import import_postgres
 from journal.values import JobInfo
 from tests.faults.chaos import coupons, purchases
 from tests.faults.chaos.bugs import plant
+from tests.faults.chaos.ledger import Ledger
 from tests.faults.chaos.provider import Request, ask
 from tests.faults.crash.support.processes import send_to_parent
 from tests.support import stock
 from tests.support.lines import append_line
+from tests.support.threads import BackgroundCall
 
 # All periods are in seconds. They are short, so that many faults outlast them.
 SILENCE: Final = 2
@@ -371,7 +373,7 @@ def tick_id(at: datetime) -> str:
 
 
 def work(site: Site, host: str, release: int, bug: str | None) -> None:
-    """Run a worker until SIGTERM."""
+    """Run a worker, and call `recover` beside it, until SIGTERM."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     send_to_parent("started")
     if bug is not None:
@@ -382,8 +384,14 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
         note_heartbeats(site)
     app = Service(site, release, is_worker=True).app
     app.around_job(partial(note_owner, site, app, set()))
+    port = site.provider_port
+    ledger = Ledger(app, partial(send, port), partial(look_up, port), FileLogger(site).error)
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
+        posting = BackgroundCall(ledger.run)
         signal.sigwait([signal.SIGTERM])
+        ledger.is_stopping.set()
+    with contextlib.closing(app):  # A call that was just beginning may have opened the journal again.
+        posting.result()
 
 
 def note_heartbeats(site: Site) -> None:
