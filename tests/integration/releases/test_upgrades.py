@@ -16,6 +16,7 @@ from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_prog
 CHECKSUMS = {
     "v0.7": "751061e95cc3b29ec60ce8679b7bbae57ea2f346926a7abee8e0d5ae65ba2f5f",
     "v1.0": "e0e53ff394de2c68e1e9083650bf22b2aa3c639d8c47d0b42a6670b516097784",
+    "v1.0.0rc2": "54ec15e44dace794bb666029f415b1a18c632cacef836467426a2cdd14df3dd7",
 }
 
 NEEDS_RELEASE = pytest.mark.needs("git history")
