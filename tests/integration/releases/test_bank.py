@@ -188,7 +188,7 @@ def kill_and_await_takeover(bank: Bank, name: str) -> None:
     """Kill a process after a mail, in the read model and in the relay. The only survivor must finish all three."""
     victim = bank.processes.pop(name)
     (survivor,) = bank.processes.values()
-    victim.run("backlog_max = float('inf')")  # Each breakpoint needs more events.
+    # The survivor keeps finishing jobs, so the clients keep making the events that each breakpoint needs.
     for point in ("after-receipt", "mid-transfer", "mid-relay"):
         block_at(victim, point)
     (job_id,) = victim.evaluate("own_running_jobs()")
