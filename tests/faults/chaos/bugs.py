@@ -7,6 +7,7 @@ from journal import App, Found, NotPerformed
 from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
 from journal._core.log.tags.reading import TagSelection
+from tests.faults.chaos import ledger
 from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
 
 
@@ -31,6 +32,10 @@ def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
     return real(*arguments, **options | {"ordered_by": None, "debounce": None})
 
 
+def _reverse_the_effects(real: Any, event: Any) -> Any:
+    return dict(reversed(real(event).items()))
+
+
 BUGS: Final = {
     "timeout counts as a refusal": Bug(AppCall, "classify", lambda *_: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
@@ -43,6 +48,8 @@ BUGS: Final = {
     "refusal is not recorded": SERVICE_BUGS["refusal is not recorded"],
     "relay copies an event twice": SERVICE_BUGS["relay copies an event twice"]._replace(violation="was duplicated"),
     "checkpoint lags behind its page": SERVICE_BUGS["checkpoint lags behind its page"]._replace(violation="read model"),
+    "recover gets no effects": Bug(ledger, "effects_of", lambda *_: {}, "the cursor of recover has passed"),
+    "recover gets its effects in reverse": Bug(ledger, "effects_of", _reverse_the_effects, "recover sent"),
 }
 
 
