@@ -162,7 +162,8 @@ def serve(bank: Bank) -> None:
 
     def has_served() -> bool:
         bank.run("if client.done(): client.result()")  # Raise the error of a client that has failed.
-        return min(bank.evaluate("min(done['transfers'], done['receipts'])")) >= STAGE_TRANSFERS
+        counts: list[int] = bank.evaluate("min(done['transfers'], done['receipts'])")
+        return min(counts) >= STAGE_TRANSFERS
 
     bank.run("done.clear()")
     eventually(has_served)
