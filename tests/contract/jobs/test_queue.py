@@ -1,4 +1,8 @@
-"""Which job runs next."""
+"""Which job runs next.
+
+Tests of the order use one slot. With two, a job whose thread starts late can be overtaken by jobs that were claimed
+after it.
+"""
 
 from collections import Counter
 from datetime import UTC, datetime, timedelta
@@ -46,8 +50,7 @@ def test_new_and_resumed_jobs_take_turns_in_the_order_in_which_they_became_due(s
 
 
 @pytest.mark.parametrize("size", [20, pytest.param(10_000, marks=pytest.mark.slow)])
-def test_new_job_is_among_the_next_while_one_ordered_value_has_a_backlog(site: Site, size: int) -> None:
-    app = site.deploy(concurrency=2)
+def test_new_job_is_among_the_next_while_one_ordered_value_has_a_backlog(site: Site, app: App, size: int) -> None:
     submitted_at: list[int] = []
 
     @app.handler(ordered_by=lambda name: name[0])
@@ -65,9 +68,7 @@ def test_new_job_is_among_the_next_while_one_ordered_value_has_a_backlog(site: S
     assert site.done.index("new") < submitted_at[0] + 4
 
 
-def test_new_job_is_among_the_next_while_others_retry_without_end(site: Site) -> None:
-    app = site.deploy(concurrency=2)
-
+def test_new_job_is_among_the_next_while_others_retry_without_end(site: Site, app: App) -> None:
     @app.handler(retry=Retry(attempts=10**9, initial=0))
     def work(name: str) -> None:
         site.done.append(name)
@@ -88,12 +89,11 @@ def test_new_job_is_among_the_next_while_others_retry_without_end(site: Site) ->
 
 
 def test_small_ordered_value_starts_before_busy_ones_are_drained(site: Site) -> None:
-    site.deploy(concurrency=2)
     recording(site, ordered_by=lambda tenant: tenant).submit_all(
         (str(n), t) for n, t in enumerate("a" * 20 + "b" * 20 + "z")
     )
     site.recover()
-    assert site.done.index("z") < 4
+    assert site.done[:3] == ["a", "b", "z"]
 
 
 def test_backlog_of_several_pages_runs_once_in_order(site: Site) -> None:
