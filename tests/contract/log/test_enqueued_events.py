@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import enum
+import threading
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -73,6 +74,19 @@ def test_event_that_omits_a_random_default_is_refused(path: Any, refund_type: An
         (refused,) = app.journal.outbox()
         assert "$.id" in str(refused.reason)
         assert "validate_default" not in str(refused.reason)
+
+
+def test_event_with_a_private_lock_is_refused_with_advice(open_journal: Open, path: Any) -> None:
+    class Sold(pydantic.BaseModel):
+        cents: int
+        _lock: Any = pydantic.PrivateAttr(default_factory=threading.Lock)
+
+    enqueue(path, {"cents": 1})
+    j = open_journal(events=Sold)
+    j.drain()
+
+    (refused,) = j.outbox()
+    assert "remove from its class any private attribute" in str(refused.reason)
 
 
 def test_event_that_cannot_be_compared_is_refused_and_blocks_nothing(open_journal: Open, path: Any) -> None:
