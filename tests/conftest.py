@@ -46,6 +46,17 @@ OPTIONAL_REQUIREMENTS = {
 }
 
 
+@pytest.fixture(scope="module", autouse=True)
+def freeze_earlier_objects() -> None:
+    """Keep the garbage collector away from the imports and caches that earlier modules have left.
+
+    Async tests call `gc.collect()` to find lost exceptions, some of them at every suspension point. Each call would
+    otherwise visit all of those objects, and so would each collection in a forked child.
+    """
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture
 def disk_path() -> Iterator[Path]:
     """Provide a temporary directory on a real disk. `tmp_path` is usually in memory, as is /tmp on many systems."""
