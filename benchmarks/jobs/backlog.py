@@ -80,7 +80,7 @@ def build(path: Path | str, *, has_labels: bool = False, **counts: int) -> None:
                 sleepers = []
                 for op in j.append_all("fulfil", [(f"{order}-{n:07}", order) for n in range(start, count)[:BATCH]]):
                     at = time.time_ns()
-                    own = {"op_id": op.op_id, "operation": op.position, "submitted_at": at, "at": at}
+                    own = {"op_id": op.op_id, "event_position": op.position, "submitted_at": at, "at": at}
                     job = replace(model, **own, previous=0)
                     if has_labels:
                         labels = (("customer", f"cus-{op.sequence // JOBS_PER_CUSTOMER}"), ("shop", "main"))
@@ -91,7 +91,7 @@ def build(path: Path | str, *, has_labels: bool = False, **counts: int) -> None:
                         sleepers.append(job)
                     else:
                         records.append(job)
-                cursor = encode(CursorRow(records[-1].operation, "fulfil", time.time_ns()))
+                cursor = encode(CursorRow(records[-1].event_position, "fulfil", time.time_ns()))
                 run_steps(write for write in [Write({}, records, [(handler_cursor_key("fulfil"), cursor)])])
                 if sleepers:
                     run_steps(write for write in [_suspension(store, sleepers)])

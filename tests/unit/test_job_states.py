@@ -12,7 +12,7 @@ from journal._store import Row
 
 
 def test_job_cannot_be_changed_without_an_event() -> None:
-    row = Row(b"", 2, JobRecord("ship", "orders", 1, "7", operation=1, submitted_at=0, at=0))
+    row = Row(b"", 2, JobRecord("ship", "orders", 1, "7", event_position=1, submitted_at=0, at=0))
 
     with pytest.raises(TypeError, match="only by an event"):
         supersede(row, 1, status="completed")

@@ -57,8 +57,8 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
                     # A failover lost the intent, and perhaps its event. Without a record, the effect would run again.
                     # The step that made the request may be lost too, so a later call may have another one.
-                    first = replace(intent, previous=state.position if state else 0, operation=0, request=None)
-                    last = replace(ending, previous=PRECEDING, operation=0, request=None)
+                    first = replace(intent, previous=state.position if state else 0, event_position=0, request=None)
+                    last = replace(ending, previous=PRECEDING, event_position=0, request=None)
                     write = advance(state, [first, last], _store.SpaceClass.OUTCOME)
                 elif _is_unreported(reader, state, unsent):
                     write.records = [_as_late(ending)]

@@ -108,7 +108,7 @@ def _event(reader: Reader, row: Row, unaccepted: list[Row[EffectEntry]]) -> Even
     record = row.record
     if not isinstance(record, OperationRecord) or not record.payload:
         return Event(row.position, row.problem)
-    linked = [record_of(each) for each in unaccepted if each.record.operation == row.position]
+    linked = [record_of(each) for each in unaccepted if each.record.event_position == row.position]
     pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _EFFECTS_MAX + 1)
     effects = list({each.key: each for each in chain(linked, *pages) if each}.values())
     return Event(

@@ -201,12 +201,12 @@ def _merged(sources: Iterable[Iterable[Row[JobRecord]]], after: Place | None) ->
 
 
 def _place_of(row: Row[JobRecord]) -> Place:
-    return pack_u64(row.record.operation), row.record.handler
+    return pack_u64(row.record.event_position), row.record.handler
 
 
 def _failing(reader: Reader, sort_key: bytes, page: int) -> Iterator[Row[JobRecord]]:
     """Yield the jobs that have an error. The index sorts the handlers of an event by the length of their names."""
-    for _, rows in groupby(_back_from(reader, keys.FAILING, sort_key, page), key=lambda row: row.record.operation):
+    for _, rows in groupby(_back_from(reader, keys.FAILING, sort_key, page), key=lambda row: row.record.event_position):
         yield from sorted(rows, key=_place_of, reverse=True)
 
 
@@ -214,7 +214,7 @@ def _backlog(reader: Reader, handler: str, stream: str, sort_key: bytes, page: i
     """Yield the jobs that have no record. Pages grow from `page` events, because any number may have a record."""
     oldest = next(reading.unrecorded_jobs(reader, handler, stream, 1), None)
     through = int.from_bytes(sort_key) or store.TIME_MAX
-    while oldest and oldest.record.operation <= through:
+    while oldest and oldest.record.event_position <= through:
         after = reader.last_operation(stream, through, skip=page)
         yield from reversed(list(reading.unrecorded_jobs(reader, handler, stream, page, after, through)))
         through, page = after, PAGE_RECORDS

@@ -75,7 +75,7 @@ class Record:
     proof: Any = None
     via: str | None = None
     reason: str | None = None
-    operation: int = 0
+    event_position: int = 0
     """The position of the operation for which recovery last started the effect."""
     is_acknowledged: bool = False
     has_doubtful_attempt: bool = False
@@ -86,7 +86,7 @@ class Record:
         return self.phase == "intent" or (self.phase == "failed" and self.has_doubtful_attempt)
 
     def belongs_to(self, o: Operation) -> bool:
-        return self.operation == o.position or self.key[:3] == (o.stream, o.epoch, o.op_id)
+        return self.event_position == o.position or self.key[:3] == (o.stream, o.epoch, o.op_id)
 
 
 @dataclass(frozen=True)
@@ -363,13 +363,15 @@ class Model:
         self.head += 1
         self.events.setdefault(key, []).append(Event(self.head, self.now, phase, attempt, **fields))
 
-    def _record_intent(self, key: Key, guarantee: str, request: Any, operation: int) -> Record:
+    def _record_intent(self, key: Key, guarantee: str, request: Any, event_position: int) -> Record:
         old = self.records.get(key)
         if old is None:
-            new = Record(key, guarantee, "intent", 1, self.now, fingerprint(request), operation=operation)
+            new = Record(key, guarantee, "intent", 1, self.now, fingerprint(request), event_position=event_position)
         else:
             new = replace(old, phase="intent", attempts=old.attempts + 1, reason=None, via=None)
-            new = replace(new, operation=operation or old.operation, has_doubtful_attempt=old.may_have_happened)
+            new = replace(
+                new, event_position=event_position or old.event_position, has_doubtful_attempt=old.may_have_happened
+            )
             if new.request is None:
                 new = replace(new, request=fingerprint(request))
         self._add_event(key, "intent", new.attempts)
@@ -409,7 +411,9 @@ class Model:
 
     # Effect calls
 
-    def effect(self, key: Key, run: Script, reconcile: Script, request: Any, operation: int = 0) -> tuple[Any, ...]:
+    def effect(
+        self, key: Key, run: Script, reconcile: Script, request: Any, event_position: int = 0
+    ) -> tuple[Any, ...]:
         """Return ("accepted", proof, via) or ("uncertain",)."""
         if self.conflicts(key, "at_most_once", request):
             raise ExpectedError("EffectConflictError", key=key)
@@ -436,7 +440,7 @@ class Model:
                 raise ExpectedError("EffectUnresolvedError", key=key, reason=reason)
             assert action == "absent"
             self._fail(key)
-        self._record_intent(key, "at_most_once", request, operation)
+        self._record_intent(key, "at_most_once", request, event_position)
         self.calls.append("run")
         self._run_script(key, run)
         if run[0] == "absent":
@@ -447,7 +451,9 @@ class Model:
             raise ExpectedError("EffectUnresolvedError", key=key, reason="run-failed")
         return self._outcome(key)
 
-    def run_effect(self, key: Key, run: Script, request: Any, operation: int = 0, *, retry_failed: bool = True) -> Any:
+    def run_effect(
+        self, key: Key, run: Script, request: Any, event_position: int = 0, *, retry_failed: bool = True
+    ) -> Any:
         if self.conflicts(key, "idempotent", request):
             raise ExpectedError("EffectConflictError", key=key)
         record = self.records.get(key)
@@ -459,7 +465,7 @@ class Model:
             raise ExpectedError("EffectFailedError", key=key)
         if record is not None and record.reason == "proof-rejected":
             raise ExpectedError("EffectUnresolvedError", key=key, reason="proof-rejected")
-        started = self._record_intent(key, "idempotent", request, operation)
+        started = self._record_intent(key, "idempotent", request, event_position)
         self.calls.append("run")
         self._run_script(key, run)
         if run[0] in ("absent", "raises"):
@@ -564,7 +570,7 @@ class Model:
         self,
         recovery: RecoveryResult,
         intent: PlannedIntent,
-        operation: int,
+        event_position: int,
         on_unresolved: Callable[[Key], str],
         on_uncertain: Callable[[Key], str],
     ) -> str | None:
@@ -581,9 +587,9 @@ class Model:
             call_count = len(self.calls)
             try:
                 if intent.guarantee == "idempotent":
-                    self.run_effect(key, intent.run, intent.request, operation)
+                    self.run_effect(key, intent.run, intent.request, event_position)
                 else:
-                    self.effect(key, intent.run, intent.reconcile, intent.request, operation)
+                    self.effect(key, intent.run, intent.reconcile, intent.request, event_position)
             except ExpectedError as expected_error:
                 if self.records[key].phase != "uncertain":
                     return "unresolved" if expected_error.name == "EffectUnresolvedError" else "failed"

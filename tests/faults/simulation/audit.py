@@ -259,7 +259,7 @@ class Audit:
         self._ran.add(intent)
         if is_durable and intent != events[-1] and not self._was_silent(intent):
             check(events[events.index(intent) + 1].via is VIA_RESOLVE, "run after the intent was closed", key)
-        is_late = any(position < intent.operation and step < call.acquired[key] for position, step in call.halts)
+        is_late = any(position < intent.event_position and step < call.acquired[key] for position, step in call.halts)
         check(not is_late, "run after recovery stopped", key)
         return intent
 

@@ -178,7 +178,9 @@ class Flow:
     def _was_delayed(self, job: JobRecord) -> bool:
         """Return whether a job's last execution ended in line for the limit of a call."""
         was_delayed = False
-        for record in (row.record for row in self.sim.audit.rows(JobRecord) if row.record.operation == job.operation):
+        for record in (
+            row.record for row in self.sim.audit.rows(JobRecord) if row.record.event_position == job.event_position
+        ):
             if record.status == "running":
                 was_delayed = False
             elif record.status == "waiting" and record.limited_since:

@@ -57,7 +57,9 @@ def change_all(
         return sum(bool(appended(result)) for result in results)
 
     # A job that has no record yet may turn out to be behind the first job of any group.
-    remaining = {key_of(job): job for job in sorted(jobs, key=lambda job: (_is_first_of_group(job), job.operation))}
+    remaining = {
+        key_of(job): job for job in sorted(jobs, key=lambda job: (_is_first_of_group(job), job.event_position))
+    }
     ordered = [remaining.pop(key) for key in _waiters_first(remaining)]
     in_circles = list(remaining.values())
     for batch in _batches(in_circles):

@@ -268,9 +268,11 @@ def release_next(reader: Reader, row: Row[JobRecord], at: int) -> list[Write]:
     """Return the write that lets the next job of a group run, if there is one. `row` is the group's head."""
     job = row.record
     group = keys.ORDER_GROUPS + keys.name_key(job.handler) + (job.order or b"")
-    rows = reading.first_rows(reader, group, 1, group + store.pack_u64(job.operation + 1))
+    rows = reading.first_rows(reader, group, 1, group + store.pack_u64(job.event_position + 1))
     if job.order == keys.SCHEDULE_ORDER:  # A retried tick may be older than the head.
-        rows = [other for other in reading.first_rows(reader, group, 2) if other.record.operation != job.operation]
+        rows = [
+            other for other in reading.first_rows(reader, group, 2) if other.record.event_position != job.event_position
+        ]
     for following in rows:
         if following.record.status == "pending":
             return [change(following, "wake", at, is_behind=False, ready_after=row.position)]

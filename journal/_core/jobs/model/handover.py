@@ -100,7 +100,7 @@ class Peers:
     def _spread(self, candidates: list[int], problem: str) -> Handover | None:
         if not candidates:
             return None
-        return self._hand_to(candidates[self._job.operation % len(candidates)], problem)
+        return self._hand_to(candidates[self._job.event_position % len(candidates)], problem)
 
     def _hand_to(self, assignee: int, problem: str) -> Handover:
         return Handover(assignee, (*self._tries, _try_text(self._job.owner, problem)))

@@ -102,7 +102,7 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
     place = _place_of(job, is_behind=is_behind)
     if place != "ready":
         return _append(row, replace(job, place=place, ready_at=0, ready_after=0))
-    ready_after = job.ready_after or row.position or job.operation
+    ready_after = job.ready_after or row.position or job.event_position
     return _append(row, replace(job, place=place, ready_at=job.ready_at or at, ready_after=ready_after))
 
 
@@ -155,7 +155,7 @@ def expiry_marker(job: JobRecord, finished_at: int) -> JobRecord:
         stream=job.stream,
         epoch=job.epoch,
         op_id=job.op_id,
-        operation=job.operation,
+        event_position=job.event_position,
         submitted_at=0,
         at=finished_at,
         status=job.status,

@@ -97,7 +97,7 @@ class DirectClaim:
         """
         claims, cursors = [], {}
         for job, position in zip(self._jobs.values(), positions, strict=True):
-            row = Row(b"", 0, replace(job.prepared.row.record, operation=position))
+            row = Row(b"", 0, replace(job.prepared.row.record, event_position=position))
             claims.append(intake.claim(self._app, job.handler, replace(job.prepared, row=row), self._now))
             cursors[job.handler.name] = intake.save_cursor(job.handler, position, self._now)
         conditions = Write(self._guards, restored_at=self._relayed.restored_at, basis=self._basis)

@@ -42,7 +42,7 @@ class Share(msgspec.Struct, frozen=True):
 
     def rank_of(self, job: JobRecord) -> int:
         """Return the rank of the worker to whose share a job belongs."""
-        return crc32(pack_u64(job.operation)) % self.workers
+        return crc32(pack_u64(job.event_position)) % self.workers
 
     def includes(self, job: JobRecord) -> bool:
         """Return whether a job belongs to this share."""
@@ -62,7 +62,7 @@ class Share(msgspec.Struct, frozen=True):
             is_beyond_two_rounds = seen[rank] > 2 * self.slots  # A round claims at most one job for each slot.
 
             # The hash's remainder has chosen `rank`, so only its quotient can spread one share over all helpers.
-            quotient = crc32(pack_u64(row.record.operation)) // self.workers
+            quotient = crc32(pack_u64(row.record.event_position)) // self.workers
             distance = 1 + quotient % (self.workers - 1)  # from 1 to `workers - 1`, so the helper is never `rank`
             helper = (rank + distance) % self.workers
             if is_beyond_two_rounds and helper == self.rank:
@@ -197,7 +197,7 @@ class Backlog(Lane):
 
     def note_recorded(self, job: JobRecord) -> None:
         """Note that a job has a record now."""
-        self._unrecorded.pop(job.operation, None)
+        self._unrecorded.pop(job.event_position, None)
 
     def _reached(self) -> int:
         first = next(iter(self._unrecorded), None)
@@ -227,12 +227,12 @@ class Backlog(Lane):
         self.has_more = False  # If the read fails, the next survey tries again.
         page = yield Read(partial(self._read, after=after, share=share, taken=taken), basis=basis)
         self.basis, self._cursor, self._through = basis, page.cursor, page.through
-        self._unrecorded = dict.fromkeys(row.record.operation for row in page.jobs)
+        self._unrecorded = dict.fromkeys(row.record.event_position for row in page.jobs)
 
         fresh = [row for row in page.jobs if keys.key_of(row.record) not in taken]
         own = [row for row in fresh if share.includes(row.record)]
-        if fresh and fresh[0].record.operation != self._oldest_position:
-            self._oldest_position = fresh[0].record.operation
+        if fresh and fresh[0].record.event_position != self._oldest_position:
+            self._oldest_position = fresh[0].record.event_position
             self._oldest_since = self._monotonic()
         self._is_draining |= len(fresh) > share.slots
         if own:
