@@ -25,12 +25,12 @@ from journal._format.records import (
     VIA_RESOLVE,
     VIA_RUN,
     CompactionRecord,
-    EffectEntry,
     HandlerRow,
     LostRow,
     PrivateRecord,
     SnapshotRow,
     Stored,
+    StoredEffectEvent,
 )
 from journal._format.tables import BY_LAST_DROPPED, EFFECTS, EPOCHS, HANDLERS, LOST, LOST_GROUPS, OPEN, PHASES, shorten
 from journal._store import (
@@ -82,7 +82,7 @@ def _passed_effects(reader: Reader) -> Iterator[str]:
             yield format_key(decode_key(entry.key))
 
 
-def _last_record(reader: Reader, encoded_key: bytes) -> EffectEntry | None:
+def _last_record(reader: Reader, encoded_key: bytes) -> StoredEffectEvent | None:
     """Return an effect's last record, or `None` if the effect is new, pruned or corrupt."""
     try:
         closed, opened = reader.get([EFFECTS + shorten(encoded_key), OPEN + shorten(encoded_key)])
@@ -92,7 +92,7 @@ def _last_record(reader: Reader, encoded_key: bytes) -> EffectEntry | None:
     return None if row is None else row.record
 
 
-def _is_settled(entry: EffectEntry) -> bool:
+def _is_settled(entry: StoredEffectEvent) -> bool:
     """Return whether an operator has resolved or cleared an effect, or a later attempt had a final outcome."""
     is_permanent = entry.via is VIA_RUN and entry.reason == "permanent"
     return entry.via is VIA_RESOLVE or entry.phase in (ACCEPTED, CLEARED) or is_permanent

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from journal._codec.keys import encode_key
 from journal._core.requests import Acquire
-from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry
+from journal._format.records import AT_MOST_ONCE, INTENT, StoredEffectEvent
 from journal._runtime.attempts import Attempt, current_attempt
 from journal._runtime.singleflight import CallScope, InFlightCall, RunningAttempt, current_scope
 from journal.app.options import optional_seconds
@@ -35,7 +35,7 @@ def fake_attempt(*, run_timeout: Duration | None = None) -> Iterator[Attempt]:
     deadline, not_after = None, 0
     if seconds is not None:
         deadline, not_after = time.monotonic() + seconds, now + round(seconds * 1e9)
-    entry = EffectEntry(
+    entry = StoredEffectEvent(
         phase=INTENT,
         key=encode_key(key),
         at=now,

@@ -19,12 +19,12 @@ from journal._format.records import (
     INTENT,
     PRECEDING,
     CursorRow,
-    EffectEntry,
     OperationRecord,
     Phase,
     PrunedRecord,
     ResetRecord,
     StepRecord,
+    StoredEffectEvent,
 )
 from journal._store import (
     CURSORS,
@@ -79,8 +79,8 @@ def operation(stream: str, op_id: str, epoch: int = 1) -> OperationRecord:
     return OperationRecord(stream, epoch, op_id, "ann", 5, digest(payload), payload)
 
 
-def event(phase: Phase, previous: int = 0, key: bytes = KEY) -> EffectEntry:
-    return EffectEntry(phase, key, 5, previous, 5, 1, AT_MOST_ONCE, 7)
+def event(phase: Phase, previous: int = 0, key: bytes = KEY) -> StoredEffectEvent:
+    return StoredEffectEvent(phase, key, 5, previous, 5, 1, AT_MOST_ONCE, 7)
 
 
 def op_ids(store: Store, stream: str | None, after: int = 0) -> list[str]:

@@ -9,14 +9,14 @@ from journal._core import tombstones
 from journal._core.effects.ledger import advance, phase_of, read_state, row_keys
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Steps
-from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECEDING, VIA_RUN, EffectEntry
+from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECEDING, VIA_RUN, StoredEffectEvent
 from journal.errors import EffectPrunedError
 
-Unsent = tuple[EffectEntry, EffectEntry]
+Unsent = tuple[StoredEffectEvent, StoredEffectEvent]
 """An intent of this handle, and the record that ends it. Either may or may not have been committed."""
 
 
-def postpone(ctx: Context, intent: EffectEntry, ending: EffectEntry) -> None:
+def postpone(ctx: Context, intent: StoredEffectEvent, ending: StoredEffectEvent) -> None:
     """Queue `ending`, which ends `intent`. The next heartbeat, call for the same key or `close` commits it."""
     unsent = (intent, ending)
     ctx.unsent[id(unsent)] = unsent
@@ -68,7 +68,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
     return _store.Decision(decide)
 
 
-def _is_unreported(reader: _store.Reader, state: _store.Row[EffectEntry] | None, unsent: Unsent) -> bool:
+def _is_unreported(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None, unsent: Unsent) -> bool:
     """Return whether a record tells how an attempt has ended, and the history lacks it."""
     intent, ending = unsent
     events = [row.record for row in read_events(reader, state)] if state else []
@@ -78,11 +78,11 @@ def _is_unreported(reader: _store.Reader, state: _store.Row[EffectEntry] | None,
     return is_outcome and not is_recorded and not any(reader.get(_store.index_keys(_as_late(ending))))
 
 
-def _as_late(ending: EffectEntry) -> EffectEntry:
+def _as_late(ending: StoredEffectEvent) -> StoredEffectEvent:
     return replace(ending, phase=LATE, previous=0, via=VIA_RUN, reason=ending.phase.label)
 
 
-def _after_pruning(reader: _store.Reader, ending: EffectEntry) -> _store.Write | None:
+def _after_pruning(reader: _store.Reader, ending: StoredEffectEvent) -> _store.Write | None:
     """Return the write that gives a pruned effect a record again, if `ending` shows that it has happened twice."""
     (row,) = reader.get(row_keys(ending.key)[1:2])
     if row is None or ending.phase is not ACCEPTED or ending.guarantee is not AT_MOST_ONCE:
@@ -96,7 +96,7 @@ def _after_pruning(reader: _store.Reader, ending: EffectEntry) -> _store.Write |
     return write
 
 
-def _is_lost(reader: _store.Reader, state: _store.Row[EffectEntry] | None, intent: EffectEntry) -> bool:
+def _is_lost(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None, intent: StoredEffectEvent) -> bool:
     """Return whether `intent` is missing from the log, and the effect appears new or failed and so could run again."""
     events = read_events(reader, state) if state else []
     return phase_of(state) in ("none", "failed") and all(row.record != intent for row in events)

@@ -14,7 +14,7 @@ from journal._core.effects.ledger import idempotency_key, phase_of, read_effect
 from journal._core.effects.reading import read_current_events
 from journal._core.jobs.model import reading
 from journal._format import job_index as keys, records
-from journal._format.records import CallRecord, EffectEntry
+from journal._format.records import CallRecord, StoredEffectEvent
 from journal._store import PAGE_RECORDS, Reader, Row, Store
 from journal.errors import describe_key
 from journal.values import Finding
@@ -48,7 +48,7 @@ def compare(source: Store, statements: Mapping[str, Statement], since: int, unti
                 yield from (_unknown(name, listed_key, proof) for proof in proofs)
 
 
-def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecord, Row[EffectEntry] | None]]:
+def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecord, Row[StoredEffectEvent] | None]]:
     """Yield one call and the state of each effect that has one of the names. The state is `None` after pruning."""
     rows = store.checked(store.scan_all(reader, keys.CALLERS))
     named = (row.record for row in rows if row.record.kind == "effect" and row.record.name in names)
@@ -57,7 +57,7 @@ def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecor
         yield from zip(page, reading.read_effects(reader, [call.key for call in page]), strict=True)
 
 
-def _judge(source: Store, state: Row[EffectEntry], count: int, since: int, until: int, grace: int) -> str | None:
+def _judge(source: Store, state: Row[StoredEffectEvent], count: int, since: int, until: int, grace: int) -> str | None:
     """Return the kind of the finding for an effect of which the provider has `count` records, if there is one."""
     entry = state.record
     if count > 1:
@@ -81,11 +81,11 @@ def _judge(source: Store, state: Row[EffectEntry], count: int, since: int, until
     return None if is_near_bound else kind
 
 
-def _is_running(source: Store, entry: EffectEntry) -> bool:
+def _is_running(source: Store, entry: StoredEffectEvent) -> bool:
     return entry.phase is records.INTENT and reading.is_alive(source, entry.owner)
 
 
-def _attempts(events: list[Row[EffectEntry]]) -> list[tuple[int, int]]:
+def _attempts(events: list[Row[StoredEffectEvent]]) -> list[tuple[int, int]]:
     """Return the start of each attempt and the time of the record that ended it. `events` has the newest first."""
     attempts: list[tuple[int, int]] = []
     ended_at = events[0].record.at
@@ -98,7 +98,7 @@ def _attempts(events: list[Row[EffectEntry]]) -> list[tuple[int, int]]:
     return attempts[::-1]
 
 
-def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[EffectEntry], proofs: list[Any]) -> Finding:
+def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[StoredEffectEvent], proofs: list[Any]) -> Finding:
     key = decode_key(call.key)
     listed = ", ".join(map(repr, proofs))
     outcome = "has no outcome" if phase_of(state) == "intent" else f"is {phase_of(state)}"

@@ -15,7 +15,7 @@ from journal._core.effects.ledger import record_of
 from journal._core.effects.reading import effect_pages
 from journal._core.log.streams import Epoch, read_epoch, read_epochs, sequence_of
 from journal._format.job_index import JOBS
-from journal._format.records import ERASED, CallRecord, EffectEntry, JobRecord, OperationRecord, StepRecord
+from journal._format.records import ERASED, CallRecord, JobRecord, OperationRecord, StepRecord, StoredEffectEvent
 from journal._store import Reader, Row
 from journal.values import EffectRecord
 
@@ -104,7 +104,7 @@ def _events(reader: Reader, rows: list[Row], hidden: int) -> list[Event]:
     return [_event(reader, row, unaccepted) for row in rows if row.position > hidden]
 
 
-def _event(reader: Reader, row: Row, unaccepted: list[Row[EffectEntry]]) -> Event:
+def _event(reader: Reader, row: Row, unaccepted: list[Row[StoredEffectEvent]]) -> Event:
     record = row.record
     if not isinstance(record, OperationRecord) or not record.payload:
         return Event(row.position, row.problem)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from journal import App, EffectFailedError, NotPerformed
 from journal._core.effects import late
-from journal._format.records import ACCEPTED, VIA_RUN, EffectEntry
+from journal._format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from journal.testing import ManualClock, fast_forward
@@ -115,7 +115,7 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
         with contextlib.suppress(EffectFailedError):
             j.effect("charge", run=refuse)
     j.effect("charge", run=lambda: "ch-2")
-    intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, EffectEntry))
+    intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, StoredEffectEvent))
     assert j.prune_effects(settled_before=clock.now + 1) == 1
 
     late.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))

@@ -27,7 +27,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running import recording
 from journal._core.removal import deletion, expiry, retention
-from journal._format.records import LATE, VIA_RESOLVE, EffectEntry
+from journal._format.records import LATE, VIA_RESOLVE, StoredEffectEvent
 from journal._storage.lmdb.format import log_key
 from journal._storage.postgres.reader import QueryReader
 from journal.admin import Admin
@@ -497,7 +497,7 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
     shop.mail(1)
     j = shop.app.journal
     accepted = next(row.record for row in j._store.read_log(0, 9) if getattr(row.record, "proof", None))
-    assert isinstance(accepted, EffectEntry)
+    assert isinstance(accepted, StoredEffectEvent)
     commit(j, records=[replace(accepted, phase=LATE, previous=0, owner=7, reason="accepted")])
 
     shop.recover(MONTH)

@@ -19,7 +19,7 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
-from journal._format.records import CursorRow, EffectEntry, OperationRecord, StepRecord
+from journal._format.records import CursorRow, OperationRecord, StepRecord, StoredEffectEvent
 from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.commands import separated_commands
@@ -135,7 +135,7 @@ def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
             contents.operations[record.op_id] = record.sequence, position
             if record.stream in ACCOUNTS:
                 contents.transfers[record.op_id.partition("/")[0]] += 1
-        elif isinstance(record, EffectEntry):
+        elif isinstance(record, StoredEffectEvent):
             name = json.dumps(decode_key(record.key))
             contents.attempts[name] = record.attempts
             if record.proof is not None:

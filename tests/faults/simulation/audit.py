@@ -30,9 +30,9 @@ from journal._format.records import (
     VIA_RECONCILE,
     VIA_RESOLVE,
     VIA_RUN,
-    EffectEntry,
     OperationRecord,
     StepRecord,
+    StoredEffectEvent,
 )
 from journal._runtime.singleflight import current_scope
 from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 SETTLED: Final = (ACCEPTED, UNCERTAIN)
 
 
-def _first_remembered(events: list[EffectEntry], window: float | None) -> EffectEntry:
+def _first_remembered(events: list[StoredEffectEvent], window: float | None) -> StoredEffectEvent:
     """Return the intent at which an idempotency window starts. Refusals that are a whole window old do not count."""
     first = next(event for event in events if event.phase is INTENT)
     for index, event in enumerate(events[1:], 1):
@@ -65,10 +65,10 @@ class Audit:
         self.positions = [0]
         """Every head that the log has had, including those that a restore has lost."""
         self.events: defaultdict[Any, list[Row]] = defaultdict(list)
-        self.rejected: dict[EffectEntry, Call] = {}
+        self.rejected: dict[StoredEffectEvent, Call] = {}
         """The intents whose `run` succeeded with a result that cannot be stored."""
-        self._written_in: dict[EffectEntry, int] = {}
-        self._ran: set[EffectEntry] = set()
+        self._written_in: dict[StoredEffectEvent, int] = {}
+        self._ran: set[StoredEffectEvent] = set()
         self._in_flight: dict[bytes, Process] = {}
         self._lookups: dict[tuple[Process, Any], tuple[int, int]] = {}
         """The key's position and the time when a process last started to look it up."""
@@ -117,9 +117,9 @@ class Audit:
             self.sim.check_commit(rows)
         for row in rows:
             record = row.record
-            if isinstance(record, EffectEntry) and record.phase is LATE:
+            if isinstance(record, StoredEffectEvent) and record.phase is LATE:
                 check(self._is_valid_late_outcome(process, record), "invalid late outcome", row)
-            elif isinstance(record, EffectEntry):
+            elif isinstance(record, StoredEffectEvent):
                 self._check_event(process, row, rows[-1].record)
             elif isinstance(record, StepRecord):
                 check(all(record.key != old.record.key for old in self.rows(StepRecord)), "second step result", row)
@@ -131,7 +131,7 @@ class Audit:
             self.log.append(row)
             self._note_position(row.position)
 
-    def _is_valid_late_outcome(self, process: Process, entry: EffectEntry) -> bool:
+    def _is_valid_late_outcome(self, process: Process, entry: StoredEffectEvent) -> bool:
         if not entry.previous:
             return entry.owner == process.owner
         original = self.at(entry.previous).record  # A worker marks it as dealt with.
@@ -196,7 +196,7 @@ class Audit:
             return self._answer_problem(process, key, entry, last)
         return self._ending_problem(process, entry, last)
 
-    def _ending_problem(self, process: Process, entry: EffectEntry, last: EffectEntry) -> str | None:
+    def _ending_problem(self, process: Process, entry: StoredEffectEvent, last: StoredEffectEvent) -> str | None:
         if last.phase is not INTENT:
             return "attempt ended twice"
         if last.owner != process.owner:
@@ -209,7 +209,9 @@ class Audit:
         is_rejected = last in self.rejected and not self.rejected[last].interrupts
         return "rejected result was not recorded" if is_rejected and entry.reason != "proof-rejected" else None
 
-    def _answer_problem(self, process: Process, key: Any, entry: EffectEntry, last: EffectEntry) -> str | None:
+    def _answer_problem(
+        self, process: Process, key: Any, entry: StoredEffectEvent, last: StoredEffectEvent
+    ) -> str | None:
         provider = self.sim.providers[key]
         if entry.phase is UNCERTAIN and not provider.lookup:
             return None
@@ -231,24 +233,24 @@ class Audit:
             return None
         return "negative answer within grace was recorded" if asked_at < ended_at + last.grace else None
 
-    def history(self, key: Any, through: float = math.inf) -> list[EffectEntry]:
+    def history(self, key: Any, through: float = math.inf) -> list[StoredEffectEvent]:
         """Return a key's events since it was last cleared, up to a position."""
-        history: list[EffectEntry] = []
+        history: list[StoredEffectEvent] = []
         for row in self.events[key]:
             if row.position <= through:
                 history = [] if row.record.phase is CLEARED else [*history, row.record]
         return history
 
-    def _is_in_flight_elsewhere(self, entry: EffectEntry, process: Process) -> bool:
+    def _is_in_flight_elsewhere(self, entry: StoredEffectEvent, process: Process) -> bool:
         owner = self.sim.processes[entry.owner - 1]
         return (
             entry.phase is INTENT and owner is not process and not owner.closed_reason and not self._was_silent(entry)
         )
 
-    def _was_silent(self, intent: EffectEntry) -> bool:
+    def _was_silent(self, intent: StoredEffectEvent) -> bool:
         return self.sim.processes[intent.owner - 1].silent_until >= self._written_in[intent]
 
-    def running(self, call: Call) -> EffectEntry:
+    def running(self, call: Call) -> StoredEffectEvent:
         """Check that `run` may be called, and return its intent."""
         check, key, intent = self.sim.check, current_attempt().key, current_entry()
         self.sim.log(f"{call} runs {key}")
@@ -312,7 +314,7 @@ class Audit:
             self.sim.check(is_delivered, "accepted effect was not delivered", key)
 
 
-def is_open(history: list[EffectEntry]) -> bool:
+def is_open(history: list[StoredEffectEvent]) -> bool:
     """Return whether any attempt of an unfinished effect may have happened."""
     attempts = 0
     for event in history:
@@ -325,7 +327,7 @@ def is_open(history: list[EffectEntry]) -> bool:
     return attempts > 0
 
 
-def current_entry() -> EffectEntry:
+def current_entry() -> StoredEffectEvent:
     """Return the event for which `run` or `reconcile` was called."""
     scope = current_scope.get()
     assert scope is not None

@@ -18,11 +18,11 @@ from journal._format.job_index import split_count_key
 from journal._format.records import (
     INTENT,
     VIA_RECONCILE,
-    EffectEntry,
     JobRecord,
     LimitRecord,
     OperationRecord,
     PauseRecord,
+    StoredEffectEvent,
 )
 from journal._store import Row
 from journal.admin import Admin
@@ -163,7 +163,7 @@ class Flow:
         limits = {split_count_key(count)[0] for count in started}
         is_probe = getattr(rows[-1].record, "via", None) is VIA_RECONCILE
         for record in (row.record for row in rows):
-            if type(record) is EffectEntry and record.phase is INTENT and not is_probe:
+            if type(record) is StoredEffectEvent and record.phase is INTENT and not is_probe:
                 key: Any = decode_key(record.key)
                 name = key[3] if key[0] == "fulfil" else key[0]
                 self.sim.check(not self._is_paused(("effect", name)), "paused effect was started", key)

@@ -13,7 +13,7 @@ from greenlet import getcurrent
 
 import journal
 from journal._core.effects.ledger import record_of
-from journal._format.records import EffectEntry, RestoredRow
+from journal._format.records import RestoredRow, StoredEffectEvent
 from journal._storage.gaps import decide_gap
 from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored
@@ -239,7 +239,7 @@ class Simulation(Scheduler, abc.ABC):
         if record := getattr(error, "record", None):
             self.check(record == record_of(self.audit.at(record.position)), "error has a wrong record", record)
         if isinstance(error, journal.errors.EffectConflictError | journal.errors.EffectInFlightError):
-            reasons = [row.record.reason for row in self.audit.rows(EffectEntry)]
+            reasons = [row.record.reason for row in self.audit.rows(StoredEffectEvent)]
             self.check(repr(call) not in reasons, "rejected decision was recorded", call)
 
     def finish(self, name: str, function: Callable[[Any], Any], *, is_sync: bool = False) -> Any:

@@ -12,7 +12,7 @@ from journal._core.jobs.limits.limits import LimitStates, read_slots
 from journal._core.jobs.model.states import appended, combine
 from journal._core.requests import Suspended
 from journal._format.job_index import LIMITS, count_key
-from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry
+from journal._format.records import AT_MOST_ONCE, INTENT, StoredEffectEvent
 from journal._store import STEPS, Conflict, Decision, Reader, Receipt, SpaceClass, Write
 from journal.errors import JournalClosedError, JournalUnavailableError
 from tests.store.postgres.test_protocol import Network, commit, network, step
@@ -136,7 +136,7 @@ def test_parts_from_before_a_restore_conflict(
 ) -> None:
     store = taker.journal._store
     taker.commit(step("lost"))
-    intent = Write(records=[EffectEntry(INTENT, encode_key("k"), 1, 0, 1, 1, AT_MOST_ONCE, store.owner)])
+    intent = Write(records=[StoredEffectEvent(INTENT, encode_key("k"), 1, 0, 1, 1, AT_MOST_ONCE, store.owner)])
     outdated = [taker.take(2, intent), taker.take(3, step("3", restored_at=store.restored_at))]
     if restore == "marked":
         new_taker().journal._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it

@@ -15,7 +15,7 @@ from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerform
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
 from journal._format.chain import chain, first_link
-from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
+from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._runtime.handle import import_postgres
 from journal._store import (
     CURSORS,
@@ -190,7 +190,7 @@ def test_receipts_of_a_busy_owner_are_deleted(open_journal: Open, postgres_url: 
 def test_opening_deletes_expired_owners_unless_they_are_needed(open_journal: Open, postgres_url: str) -> None:
     with open_journal() as expired, open_journal() as with_intent, open_journal() as last_writer:
         accept(expired, "a")
-        intent = EffectEntry(INTENT, encode_key("open"), 1, 0, 1, 1, AT_MOST_ONCE, with_intent._store.owner)
+        intent = StoredEffectEvent(INTENT, encode_key("open"), 1, 0, 1, 1, AT_MOST_ONCE, with_intent._store.owner)
         commit(with_intent, Write(records=[intent]))
         accept(last_writer, "b")
     sql(

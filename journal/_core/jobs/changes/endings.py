@@ -15,7 +15,7 @@ from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import Transition, change, claim_position, combine, fresh_budgets, supersede
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, Topic, key_of
-from journal._format.records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
+from journal._format.records import CallRecord, JobRecord, ParkReason, StoredEffectEvent, WaitReason
 from journal._store import WATCHED, Decision, Reader, Row, Write
 from recovery.retry import Retry
 
@@ -209,7 +209,7 @@ def _gives_way(job: JobRecord, ending: Ending) -> bool:
     return ending.event == "park" and job.order == keys.SCHEDULE_ORDER
 
 
-def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
+def _was_resolved(entry: StoredEffectEvent, reason: str | None) -> bool:
     """Return whether an operator has resolved the effect for which a job is about to wait or park with `reason`.
 
     `entry` is the effect's last record. It may come from a caller that ran the effect again after the resolution.
@@ -251,13 +251,13 @@ def finish(
     return [change(row, event, at, **fields), *writes]
 
 
-def _unsettled_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[EffectEntry]]]:
+def _unsettled_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[StoredEffectEvent]]]:
     calls = [call for call in reading.read_calls(reader, job) if call.record.kind == "effect"]
     states = reading.read_effects(reader, [call.record.key for call in calls])
     return [(call, state) for call, state in zip(calls, states, strict=True) if state and may_still_happen(state)]
 
 
-def _quiet_at(entry: EffectEntry, now: int) -> int:
+def _quiet_at(entry: StoredEffectEvent, now: int) -> int:
     """Return when the request of an open or uncertain effect can no longer arrive."""
     if entry.phase is records.INTENT:
         return max(now, entry.not_after) + entry.grace

@@ -20,37 +20,37 @@ from journal._core.jobs.model.states import combine, supersede
 from journal._core.requests import Context, Read, Steps
 from journal._format import records
 from journal._format.job_index import JOBS, Topic
-from journal._format.records import EffectEntry, Via
+from journal._format.records import StoredEffectEvent, Via
 from journal._store import PENDING_OUTCOMES, Decision, Reader, Row, SpaceClass, Write
 
 REASON: Final = "its owner reported the success late"
 FAILURE_REASON: Final = "its owner reported late that it was not performed"
 
 
-def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
+def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[StoredEffectEvent]]:
     """Read the late outcomes that have not been dealt with: those of one effect, or all."""
     prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + store.digest(encoded_key)
     return reading.all_rows(reader, prefix)
 
 
-def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
+def is_duplicate(late: StoredEffectEvent, state: Row[StoredEffectEvent] | None) -> bool:
     """Return whether an at-most-once effect may have run again since the attempt whose success arrived late."""
     if late.guarantee is not records.AT_MOST_ONCE or state is None or state.record.phase is records.CLEARED:
         return False
     return _is_success(late) and not _is_same_attempt(late, state.record) and ledger.may_have_happened(state.record)
 
 
-def _is_success(late: EffectEntry) -> bool:
+def _is_success(late: StoredEffectEvent) -> bool:
     return late.reason == records.ACCEPTED.label
 
 
-def _is_same_attempt(late: EffectEntry, entry: EffectEntry) -> bool:
+def _is_same_attempt(late: StoredEffectEvent, entry: StoredEffectEvent) -> bool:
     return (entry.owner, entry.attempts, entry.first_at) == (late.owner, late.attempts, late.first_at)
 
 
 def read_duplicates(
     reader: Reader, encoded_key: bytes | None = None
-) -> Iterator[tuple[Row[EffectEntry], Row[EffectEntry]]]:
+) -> Iterator[tuple[Row[StoredEffectEvent], Row[StoredEffectEvent]]]:
     """Yield the late success and the effect's state, for each known duplicate that no operator has acknowledged."""
     pending = read_pending(reader, encoded_key)
     states = reading.read_effects(reader, [row.record.key for row in pending])
@@ -70,7 +70,7 @@ def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bo
     return bool(receipt.write.records)
 
 
-def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
+def mark(late: Row[StoredEffectEvent], via: Via, **fields: object) -> Write:
     """Return the write that marks a late outcome as dealt with. The copy keeps the time of the original."""
     return supersede(late, late.record.at, via=via, **fields)
 
@@ -83,7 +83,7 @@ def apply(ctx: Context, encoded_key: bytes | None = None) -> Steps[None]:
             yield Decision(decide)
 
 
-def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object, object]) -> Write:
+def _decide(late: Row[StoredEffectEvent], at: int, reader: Reader, cache: dict[object, object]) -> Write:
     key = late.record.key
     state = ledger.read_effect(reader, key)
     is_app_effect = next(reading.read_callers(reader, "effect", key), None) is not None
@@ -103,7 +103,7 @@ def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object,
     return resuming.waking_jobs(write, entry).decide(reader, cache)
 
 
-def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
+def _may_accept(late: StoredEffectEvent, entry: StoredEffectEvent) -> bool:
     # A success has no proof if its result was rejected. `first_at` changes if the key is cleared.
     if not _is_success(late) or late.proof is None or entry.first_at != late.first_at:
         return False
@@ -112,7 +112,7 @@ def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
     return entry.phase in (records.FAILED, records.RELEASED)
 
 
-def _may_fail(reader: Reader, late: EffectEntry, entry: EffectEntry) -> bool:
+def _may_fail(reader: Reader, late: StoredEffectEvent, entry: StoredEffectEvent) -> bool:
     """Return whether a late failure proves that an uncertain effect did not happen."""
     is_given_up = entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE
     if late.guarantee is not records.AT_MOST_ONCE or not is_given_up or not _is_same_attempt(late, entry):
