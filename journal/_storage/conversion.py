@@ -26,13 +26,23 @@ from journal._format.records import (
     VIA_RUN,
     CompactionRecord,
     HandlerRow,
-    LostRow,
+    LoggedEffectRow,
     PrivateRecord,
     SnapshotRow,
     Stored,
     StoredEffectEvent,
 )
-from journal._format.tables import BY_LAST_DROPPED, EFFECTS, EPOCHS, HANDLERS, LOST, LOST_GROUPS, OPEN, PHASES, shorten
+from journal._format.tables import (
+    BY_LAST_DROPPED,
+    EFFECTS,
+    EPOCHS,
+    HANDLERS,
+    LOGGED_EFFECTS,
+    LOGGED_GROUPS,
+    OPEN,
+    PHASES,
+    shorten,
+)
 from journal._store import (
     PAGE_RECORDS,
     SNAPSHOTS,
@@ -181,7 +191,7 @@ def _corrected_snapshot(reader: Reader, compaction: CompactionRecord) -> Snapsho
 
 
 class _OldLostRow(Stored, frozen=True):
-    """A `LostRow` of version 0.7. The outcome "changed" means that the call was held before an earlier restore."""
+    """A row of version 0.7. The outcome "changed" means that the call was held before an earlier restore."""
 
     key: str
     outcome: Literal["succeeded", "started", "not-performed", "changed"]
@@ -198,13 +208,13 @@ def _convert_logged_calls(reader: Reader) -> Iterable[tuple[bytes, bytes | None]
 
     A corrupt row raises `CorruptRecordError`, because its effect could run again without it.
     """
-    rows: dict[bytes, bytes | None] = dict.fromkeys(_keys(reader, LOST_GROUPS))
-    for row in scan_all(reader, LOST):
+    rows: dict[bytes, bytes | None] = dict.fromkeys(_keys(reader, LOGGED_GROUPS))
+    for row in scan_all(reader, LOGGED_EFFECTS):
         fields = asdict(decode_row(row, _OldLostRow))
         if fields["outcome"] == "changed":
             fields.update(outcome="not-performed", was_held=True)
         rows[row.key] = None
-        rows.update(logged_calls.rows_of(LostRow(**fields)))
+        rows.update(logged_calls.rows_of(LoggedEffectRow(**fields)))
     return rows.items()
 
 

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
-from journal._core.effects import lost_rows
+from journal._core.effects import logged_effects
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
 from journal._core.jobs.services import holds as hold_service
-from journal._store import HOLD_NOTICES, LOST_GROUPS, scan_all
+from journal._store import HOLD_NOTICES, LOGGED_GROUPS, scan_all
 from journal.admin import Admin, Applied
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
@@ -261,7 +261,7 @@ def test_logged_call_that_is_made_while_a_job_reads_its_hold_does_not_leave_it_p
     mail = provider.effect("mail")
     provider.react(lambda op_id: [(ship if op_id == "ship" else mail, "7")])
     lose(shop, lambda: place(shop, "ship"))
-    read_group = lost_rows.read_group
+    read_group = logged_effects.read_group
     reads = itertools.count()
 
     def ship_and_read(*args: Any, **options: Any) -> Any:
@@ -270,7 +270,7 @@ def test_logged_call_that_is_made_while_a_job_reads_its_hold_does_not_leave_it_p
                 pool.submit(contextvars.Context().run, ship, "7").result()
         return read_group(*args, **options)
 
-    monkeypatch.setattr(lost_rows, "read_group", ship_and_read)
+    monkeypatch.setattr(logged_effects, "read_group", ship_and_read)
     assert (place(shop, "new"), shop.sent) == (["completed"], ["ship 7", "mail 7"])
 
 
@@ -279,7 +279,7 @@ def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop) -> No
     count = BATCH_JOBS + 2
     assert place(shop, *map(str, range(count))) == ["parked"] * count
     assert place(shop, "ship") == ["completed"] * (count + 1)
-    assert [*scan_all(shop.j._store, HOLD_NOTICES), *scan_all(shop.j._store, LOST_GROUPS)] == []
+    assert [*scan_all(shop.j._store, HOLD_NOTICES), *scan_all(shop.j._store, LOGGED_GROUPS)] == []
 
 
 def test_attempt_that_is_held_after_its_lookup_keeps_no_slot(shop: Shop) -> None:

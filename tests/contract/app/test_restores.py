@@ -14,8 +14,8 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, NotPerformed, Uncertain
-from journal._core.effects import lost, lost_rows
-from journal._store import CONFIRMATIONS_KEY, HOLD_NOTICES, LOST, LOST_GROUPS, RESTORED_KEY
+from journal._core.effects import logged_effects, lost
+from journal._store import CONFIRMATIONS_KEY, HOLD_NOTICES, LOGGED_EFFECTS, LOGGED_GROUPS, RESTORED_KEY
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
@@ -192,7 +192,7 @@ def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tm
         shop.j.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"])
     with (
         mock.patch("journal._store.PAGE_RECORDS", 2),
-        mock.patch.object(lost_rows, "remember", partial(fail_in_last_batch, lost_rows.remember)),
+        mock.patch.object(logged_effects, "remember", partial(fail_in_last_batch, logged_effects.remember)),
         pytest.raises(RuntimeError),
     ):
         shop.j.confirm_restored(logs=shop.logs)
@@ -427,7 +427,9 @@ def test_journal_that_was_never_restored_reads_nothing_about_restores(shop: Shop
     assert shop.sent == ["in a job", "direct"]
     assert keys
     assert [
-        key for key in keys if key.startswith((RESTORED_KEY, CONFIRMATIONS_KEY, HOLD_NOTICES, LOST, LOST_GROUPS))
+        key
+        for key in keys
+        if key.startswith((RESTORED_KEY, CONFIRMATIONS_KEY, HOLD_NOTICES, LOGGED_EFFECTS, LOGGED_GROUPS))
     ] == []
 
 

@@ -12,7 +12,7 @@ from journal._storage.lmdb.reader import Snapshot
 from journal.testing import ManualClock
 from tests.support.restores import Placed
 
-RESTORE_PREFIXES = (_store.RESTORED_KEY, _store.LOST, _store.LOST_GROUPS, _store.HOLD_NOTICES)
+RESTORE_PREFIXES = (_store.RESTORED_KEY, _store.LOGGED_EFFECTS, _store.LOGGED_GROUPS, _store.HOLD_NOTICES)
 
 
 @pytest.fixture

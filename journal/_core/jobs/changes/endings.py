@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store as store
-from journal._core.effects import lost_rows
+from journal._core.effects import logged_effects
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model import reading, topics
@@ -185,7 +185,7 @@ def _suspend(
         if ending.gather:  # Without topics, a worker checks the other sources of `wait_all` before a replay.
             return [change(row, ending.event, at, **fields | {"topics": ()})]
         return [change(row, "release", at, deaths=0, awaited_limits=())]
-    if lost_rows.has_any_ended(reader, [topic[1:] for topic in ending.topics if topic.startswith(Topic.HOLD)]):
+    if logged_effects.has_any_ended(reader, [topic[1:] for topic in ending.topics if topic.startswith(Topic.HOLD)]):
         return [change(row, "release", at, deaths=0, awaited_limits=())]
     state = read_effect(reader, ending.effect) if ending.effect else None
     is_resolved = state and state.position > row.position and _was_resolved(state.record, ending.reason)

@@ -1,4 +1,4 @@
-"""Keeps a row for each lost effect that the old logs name, until the effect is redone.
+"""Keeps a row for each logged effect, whose records a restore has lost, until the effect is redone.
 
 A *group* indexes the logged calls that may have happened: those of one job, of one family, or the equal calls of one
 family. Each *member* is stored under the group's prefix and the position of its call. A member that has outlived its
@@ -24,7 +24,7 @@ from journal._core.effects import ledger, releases
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Read, Steps
 from journal._format.job_index import CALLERS, callee_key
-from journal._format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, VIA_RESOLVE, VIA_RUN, LostRow
+from journal._format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, VIA_RESOLVE, VIA_RUN, LoggedEffectRow
 from journal.errors import Key
 
 _BY_CAUTION: Final = ("not-performed", "started", "succeeded")
@@ -33,7 +33,7 @@ _BY_CAUTION: Final = ("not-performed", "started", "succeeded")
 Rows = list[tuple[bytes, bytes | None]]
 
 
-def remember(effects: list[LostRow], reader: _store.Reader, _: object) -> _store.Write:
+def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -> _store.Write:
     """Return the write that stores logged effects, except those of which the journal has later knowledge.
 
     Its answer lists the keys that succeeded before the restore, and have run again without being idempotent.
@@ -46,8 +46,8 @@ def remember(effects: list[LostRow], reader: _store.Reader, _: object) -> _store
         stored = None
         is_known = False
         for row in related[logged.key]:
-            if row.key.startswith(_store.LOST):
-                stored = _store.decode_row(row, LostRow)
+            if row.key.startswith(_store.LOGGED_EFFECTS):
+                stored = _store.decode_row(row, LoggedEffectRow)
                 effect = _merge(stored, logged)
             elif row.key.startswith(_store.PRUNED):
                 is_known = True
@@ -60,7 +60,7 @@ def remember(effects: list[LostRow], reader: _store.Reader, _: object) -> _store
     return _store.Write(rows=list(new_rows.items()), answer=repeated)
 
 
-def _replacing(stored: LostRow | None, effect: LostRow) -> Rows:
+def _replacing(stored: LoggedEffectRow | None, effect: LoggedEffectRow) -> Rows:
     """Return the changes that store a logged call. Later ones override earlier ones with the same key."""
     old_members = members(stored) if stored else []
     rows: Rows = [(member, None) for member in old_members]
@@ -71,7 +71,7 @@ def _replacing(stored: LostRow | None, effect: LostRow) -> Rows:
     return rows
 
 
-def _read_related(reader: _store.Reader, effects: list[LostRow]) -> dict[str, list[_store.Row]]:
+def _read_related(reader: _store.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[_store.Row]]:
     """Return each key's earlier row, followed by its state or tombstone. One read fetches the whole batch."""
     wanted = []
     for effect in effects:
@@ -86,12 +86,12 @@ def _read_related(reader: _store.Reader, effects: list[LostRow]) -> dict[str, li
     return related
 
 
-def _was_repeated(state: ledger.State, effect: LostRow) -> bool:
+def _was_repeated(state: ledger.State, effect: LoggedEffectRow) -> bool:
     has_run = state.record.via is VIA_RUN and ledger.may_have_happened(state.record)
     return has_run and effect.outcome == "succeeded" and state.record.guarantee is not IDEMPOTENT
 
 
-def _supersedes(reader: _store.Reader, state: ledger.State, effect: LostRow) -> bool:
+def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
     """Return whether an effect was accepted or attempted after its logged attempt. Refused attempts do not count."""
     events = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
     if effect.failure and any(map(ledger.is_permanent, events)):  # The failure has been recorded again.
@@ -101,7 +101,7 @@ def _supersedes(reader: _store.Reader, state: ledger.State, effect: LostRow) -> 
     return not was_only_refused and any(event.phase in (INTENT, ACCEPTED) for event in events)
 
 
-def _has_outlived_its_job(reader: _store.Reader, state: ledger.State, effect: LostRow) -> bool:
+def _has_outlived_its_job(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
     """Return whether a job's effect has its result since a failover, although no job has made the call again.
 
     A worker that survives a failover records the success of a run that was in flight, even if the job itself is lost.
@@ -118,7 +118,7 @@ def _has_outlived_its_job(reader: _store.Reader, state: ledger.State, effect: Lo
     return all(row.record.is_skipped for row in callers)
 
 
-def _merge(stored: LostRow, logged: LostRow) -> LostRow:
+def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
     """Combine two readings of the logs, each of which may lack lines. A refusal does not undo a success."""
     earlier, later = sorted(
         (stored, logged), key=lambda row: (row.position, row.is_overruled, row.was_held, _BY_CAUTION.index(row.outcome))
@@ -146,7 +146,7 @@ def _merge(stored: LostRow, logged: LostRow) -> LostRow:
     )
 
 
-def forgetting(ctx: Context, key: Key, logged: LostRow | None, write: _store.Write) -> _store.Write:
+def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _store.Write) -> _store.Write:
     """Make a write that records an effect also remove the effect's row, which the caller has read as `logged`."""
     if logged is not None:
         write.rows = (*write.rows, *removal(logged))
@@ -170,7 +170,7 @@ def forget_reused(ctx: Context, key: Key, state: ledger.State) -> Steps[None]:
         yield _store.Decision(decide)
 
 
-def removal(effect: LostRow) -> Rows:
+def removal(effect: LoggedEffectRow) -> Rows:
     """Return the changes that remove a logged call."""
     key = row_key(effect.key)
     rows: Rows = [(each, None) for each in (key, *members(effect))]
@@ -179,7 +179,7 @@ def removal(effect: LostRow) -> Rows:
     return rows
 
 
-def taking(effect: LostRow) -> Rows:
+def taking(effect: LoggedEffectRow) -> Rows:
     """Return the change after which no other job can take a logged call's key. It holds until it is made again."""
     return [(row_key(effect.key), _store.encode(replace(effect, is_taken=True)))]
 
@@ -214,11 +214,11 @@ def has_any_ended(reader: _store.Reader, blockers: Sequence[bytes]) -> bool:
         return False
     number = _store.read_value(reader, _store.CONFIRMATIONS_KEY, int) or 0
     for blocker, row in zip(blockers, reader.get(blockers), strict=True):
-        if blocker.startswith(_store.LOST):
+        if blocker.startswith(_store.LOGGED_EFFECTS):
             has_ended = row is None
         elif group := releases.group_of(blocker):
             has_ended = blocker in releases.ended_blockers(reader, group)
-        elif blocker.startswith(_store.LOST_GROUPS):
+        elif blocker.startswith(_store.LOGGED_GROUPS):
             has_ended = row is not None
         else:
             has_ended = blocker != confirmation_blocker(number)
@@ -227,20 +227,20 @@ def has_any_ended(reader: _store.Reader, blockers: Sequence[bytes]) -> bool:
     return False
 
 
-def read_row(reader: _store.Reader, key: Key) -> LostRow | None:
+def read_row(reader: _store.Reader, key: Key) -> LoggedEffectRow | None:
     """Return the row of an effect, or `None` if it has none."""
-    return _store.read_value(reader, row_key(key_text(key)), LostRow)
+    return _store.read_value(reader, row_key(key_text(key)), LoggedEffectRow)
 
 
 def read_group(
     reader: _store.Reader, group: bytes, after: int = 0, *, page: int = _store.PAGE_RECORDS, backwards: bool = False
-) -> Iterator[LostRow]:
+) -> Iterator[LoggedEffectRow]:
     """Yield a group's calls whose last lines follow a position, in the order of those lines. Read `page` at a time."""
     scan = _store.scan_valid_back if backwards else _store.scan_valid
     scanned = scan(reader, group + _store.pack_u64(after + 1), _store.prefix_end(group), page)
     prefix_bytes = len(group + _store.pack_u64(0))
     while batch := list(islice(scanned, page)):
         for row in filter(None, reader.get([member.key[prefix_bytes:] for member in batch])):
-            effect = _store.decode_row(row, LostRow)
+            effect = _store.decode_row(row, LoggedEffectRow)
             if effect.may_have_happened and effect.position > after:
                 yield effect
