@@ -10,16 +10,29 @@ from journal._support.redaction import mask_credentials
 Path = tuple[object, ...]
 """The field names, map keys and indexes that lead to a part of a value. `None` stands for an undisclosed key."""
 
-SECRET_PROBLEM: Final = (
-    "would be stored in clear text; pass the secret in an argument that the effect names in exclude=, "  # noqa: S105 - a message
-    "or use a plain str to store it anyway"
+CLEAR_TEXT_PROBLEM: Final = "would be stored in clear text"
+CLEAR_TEXT_ADVICE: Final = (
+    "pass the secret in an argument that the effect names in exclude=, or use a plain str to store it anyway"
 )
 
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_]{1,40}\d?")
 
 
 class ValueRejectedError(Exception):
-    """Raised when a value would not read back as it was written."""
+    """Raised when a value would not read back as it was written.
+
+    Attributes:
+        problem: What is wrong with the value.
+        advice: The ways in which the code that writes the value can fix it.
+    """
+
+    def __init__(self, problem: str, *advice: str) -> None:
+        super().__init__(problem, *advice)
+        self.problem = problem
+        self.advice = advice
+
+    def __str__(self) -> str:
+        return "; ".join([self.problem, *self.advice])
 
 
 class TypeMismatchError(Exception):
@@ -42,6 +55,6 @@ def key_path(path: Path, key: object) -> Path:
     return (*path, key if isinstance(key, str) else None)
 
 
-def rejected(value: object, path: Path, problem: str) -> ValueRejectedError:
+def rejected(value: object, path: Path, problem: str, *advice: str) -> ValueRejectedError:
     """Build the error for one part of a value."""
-    return ValueRejectedError(f"value of type {type(value).__name__!r} at {format_path(path)} {problem}")
+    return ValueRejectedError(f"value of type {type(value).__name__!r} at {format_path(path)} {problem}", *advice)
