@@ -35,9 +35,14 @@ def format_call(name: str, arguments: dict[str, Any] | None) -> str:
 
 def format_time(nanoseconds: int) -> str:
     """Format nanoseconds since the Unix epoch as UTC, to the millisecond."""
-    seconds, rest = divmod(nanoseconds, _BILLION)
-    moment = datetime.fromtimestamp(seconds, UTC)
-    return f"{moment:%Y-%m-%d %H:%M:%S}.{rest // 1_000_000:03}"
+    milliseconds = nanoseconds % _BILLION // 1_000_000
+    return f"{format_second(nanoseconds)}.{milliseconds:03}"
+
+
+def format_second(nanoseconds: int) -> str:
+    """Format nanoseconds since the Unix epoch as UTC, to the second."""
+    moment = datetime.fromtimestamp(nanoseconds // _BILLION, UTC)
+    return f"{moment:%Y-%m-%d %H:%M:%S}"
 
 
 def format_duration(nanoseconds: int) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from journal._codec.text import format_count, format_time
+from journal._codec.text import format_count, format_second
 from journal.values.admin import CursorMove
 
 
@@ -24,7 +24,7 @@ def format_move(move: CursorMove) -> str:
     """Describe what a move or a deletion would do."""
     events = format_count(move.events, "event")
     if move.oldest_at is not None:
-        events += f" (since {format_time(move.oldest_at).partition('.')[0]} UTC)"
+        events += f" (since {format_second(move.oldest_at)} UTC)"
     if move.cursor is None:
         skipped = (
             f"That includes {format_count(move.skipped, 'skipped event')}, so it needs force. " if move.skipped else ""
