@@ -3,6 +3,7 @@
 locks, files, processes  every call that depends on the operating system: 64-bit Linux, macOS or Windows
 system                   what those three share
 imports                  late imports that are safe during a fork
+shadowing                detects an application's module that is also called `recovery`
 sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
 variables                sets a context variable for a block

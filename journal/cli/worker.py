@@ -12,6 +12,7 @@ import typer
 from journal import App
 from journal._core.reports.causes import mask_varying
 from journal._support.redaction import error_text
+from journal._support.shadowing import check_recovery_in
 from journal.app import checking
 from journal.app.read_models.model import ReadModel
 from journal.app.worker.process import default_logging, stop_signals
@@ -156,7 +157,10 @@ def import_app(target: str) -> App:
     module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in [*module.split("."), attribute]):
         fail(f"{target!r} is not of the form MODULE:APP; for `app` in shop/tasks.py, pass shop.tasks:app")
-    sys.path.insert(0, str(Path.cwd()))
+    directory = str(Path.cwd())
+    with handle_errors():
+        check_recovery_in(directory)
+    sys.path.insert(0, directory)
     try:
         app = getattr(importlib.import_module(module), attribute, None)
     except ModuleNotFoundError as error:
