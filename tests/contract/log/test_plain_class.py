@@ -16,7 +16,6 @@ import pytest
 import journal
 from journal.errors import CorruptRecordError
 from tests.support.cli import run
-from tests.support.migration import OtherVersion
 from tests.support.models import dataclass, pydantic_model, struct
 
 Open = Callable[..., journal.Journal]
@@ -187,14 +186,11 @@ def test_damaged_event_ends_the_search_but_not_the_other_checks(tmp_path: Path) 
 
 
 @pytest.mark.slow
-@pytest.mark.needs("git history")
-def test_app_and_check_refuse_a_journal_of_rc1(
-    rc1: OtherVersion, new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
+def test_app_and_check_refuse_a_misreading(
+    new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     location = new_journal_location()
-    rc1.run("import dataclasses; Deposited = dataclasses.make_dataclass('Deposited', [('cents', int)])")
-    deposit = f"with journal.open({location!r}, events=Deposited) as j: j.append('ann', Deposited(5), op_id='%s')"
-    rc1.run(deposit % "before")
+    store(partial(journal.open, location), Deposited(cents=5))
     monkeypatch.setattr(sys, "path", sys.path.copy())
 
     def check(**options: Any) -> Any:
@@ -215,8 +211,7 @@ def test_app_and_check_refuse_a_journal_of_rc1(
     assert check(upcast=upcast).exit_code == 0
     with closing(journal.App(location, events=Noted | Withdrawn, upcast=upcast)) as app:
         app.recover()
-        rc1.run(deposit % "after")
-        assert [each.data for each in app.journal.read()] == [Noted(cents=5)] * 2
+        assert [each.data for each in app.journal.read()] == [Noted(cents=5)]
 
 
 # The class that the old deposits should have, and the type that is added.

@@ -1,4 +1,4 @@
-"""The copies of a state in a replay, and `Reducer(copy=False)`. integration/releases/test_reducers.py has more."""
+"""The copies of a state in a replay, and `Reducer(copy=False)`. test_reducer_examples.py has more."""
 
 from collections import Counter
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Reducers as people write them, over one stream of sales. Version 0.7 also runs this file."""
+"""Reducers as people write them, over one stream of sales."""
 
 import dataclasses
 import enum
@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from functools import cached_property
-from pathlib import Path
 from typing import Any, NamedTuple, TypedDict
 from zoneinfo import ZoneInfo
 
@@ -73,16 +72,6 @@ def describe(value: Any) -> str:
     if isinstance(value, set | frozenset):
         return f"{type(value).__name__}({sorted(map(describe, value))})"
     return repr(value)
-
-
-def appended_states(name: str, directory: str) -> list[str]:
-    """Return the state of the empty stream, and after each sale."""
-    with journal.open(Path(directory), state=CASES[name].reducer()) as j:
-        states = [describe(j.load("sales").state)]
-        for number, sale in enumerate(SALES):
-            j.append("sales", sale, op_id=str(number))
-            states.append(describe(j.load("sales").state))
-    return states
 
 
 class Size(enum.Enum):

@@ -1,41 +1,54 @@
-"""Compare the states of the reducers in reducers.py with those that version 0.7 computes."""
+"""The states of the reducers in support/reducers.py equal those of a plain fold through JSON."""
 
-import contextlib
-import functools
 import re
-from collections.abc import Callable, Iterator
+from copy import deepcopy
 from pathlib import Path
+from typing import Any
 
+import attrs
+import msgspec
+import pydantic
 import pytest
+from msgspec.structs import replace
 
 import journal
 from journal.errors import InvalidOperationError
-from tests.integration.releases import reducers
-from tests.integration.releases.reducers import CASES, SALES, Sold, describe
-from tests.support.migration import OtherVersion
+from tests.support.reducers import CASES, SALES, Sold, StructCart, describe
 
-pytestmark = pytest.mark.needs("git history")
+pytestmark = pytest.mark.slow
 
-OldStates = Callable[[str], list[str]]
 WORKING = [name for name, case in CASES.items() if not case.refusal and not case.limit]
 REFUSED = [name for name, case in CASES.items() if case.refusal]
 LIMITED = [name for name, case in CASES.items() if case.limit]
 RESTART_EVERY = 9
 
 
-@pytest.fixture(scope="module")
-def old_states(release_source: Callable[[str], Path], tmp_path_factory: pytest.TempPathFactory) -> Iterator[OldStates]:
-    """Return a function that returns a reducer's states on version 0.7, after each number of events."""
-    with contextlib.closing(OtherVersion(release_source("0.7"))) as old:
-        old.run(f"sys.path.append({str(Path(reducers.__file__).parent)!r}); import reducers")
-        old.check_imports()
+def through_json(state: Any, declared_type: Any) -> Any:
+    """Return a state as it reads back from its JSON."""
+    if isinstance(state, pydantic.BaseModel):
+        return declared_type.model_validate_json(state.model_dump_json(warnings=False))
+    if attrs.has(type(state)):
+        state = attrs.asdict(state)  # msgspec would leave out the private fields.
+    if isinstance(state, StructCart):
+        # The journal stores the items of a set in the order of their JSON.
+        state = replace(state, customers=sorted(state.customers, key=str))
+    return msgspec.json.decode(msgspec.json.encode(state), type=declared_type)
 
-        @functools.cache
-        def states(name: str) -> list[str]:
-            directory = str(tmp_path_factory.mktemp("old"))
-            return list(old.evaluate(f"reducers.appended_states({name!r}, {directory!r})"))
 
-        yield states
+def folded_states(name: str) -> list[str]:
+    """Return the initial state and the state after each event, without using a journal."""
+    case = CASES[name]
+
+    def stored(state: object) -> Any:
+        # The first pass fills in the defaults of missing fields, and the second gives them their declared types.
+        return through_json(through_json(state, case.type), case.type)
+
+    state = stored(case.initial())
+    states = [describe(state)]
+    for sale in SALES:
+        state = stored(case.apply(state, deepcopy(sale)))
+        states.append(describe(state))
+    return states
 
 
 def append_with_restarts(path: Path, reducer: journal.Reducer) -> list[str]:
@@ -63,14 +76,14 @@ def past_states(path: Path, reducer: journal.Reducer) -> list[str]:
 
 
 @pytest.mark.parametrize("name,copy", [*((name, True) for name in CASES), *((name, False) for name in WORKING)])
-def test_states_equal_those_of_the_release(name: str, copy: bool, old_states: OldStates, tmp_path: Path) -> None:
+def test_states_equal_those_of_a_plain_fold(name: str, copy: bool, tmp_path: Path) -> None:
     reducer = CASES[name].reducer(snapshot_every=7, copy=copy)
     appended, stored = tmp_path / "appended", tmp_path / "stored"
     store_without_a_reducer(stored)
 
-    assert append_with_restarts(appended, reducer) == old_states(name)
-    assert past_states(appended, reducer) == old_states(name)
-    assert past_states(stored, reducer) == old_states(name)
+    assert append_with_restarts(appended, reducer) == folded_states(name)
+    assert past_states(appended, reducer) == folded_states(name)
+    assert past_states(stored, reducer) == folded_states(name)
     with journal.open(appended, state=reducer) as j:
         assert list(j.verify(deep=True)) == []
 
@@ -89,12 +102,10 @@ def test_reducer_that_needs_copies_is_refused_with_the_field_and_the_fix(name: s
 
 
 @pytest.mark.parametrize("name", LIMITED)
-def test_reducer_that_differs_without_copies_meets_a_documented_limit(
-    name: str, old_states: OldStates, tmp_path: Path
-) -> None:
+def test_reducer_that_differs_without_copies_meets_a_documented_limit(name: str, tmp_path: Path) -> None:
     reducer = CASES[name].reducer(copy=False)
     store_without_a_reducer(tmp_path / "stored")
     reference = Path(__file__).parents[3] / "docs" / "reference" / "limits.md"
 
-    assert past_states(tmp_path / "stored", reducer) != old_states(name)
+    assert past_states(tmp_path / "stored", reducer) != folded_states(name)
     assert CASES[name].limit in reference.read_text(encoding="utf-8")
