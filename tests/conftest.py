@@ -37,7 +37,6 @@ OPTIONAL_REQUIREMENTS = {
     "compiler",
     "django 6",
     "eager tasks",
-    "git history",
     "network file system",
     "pid namespaces",
     "root",

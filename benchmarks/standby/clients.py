@@ -8,7 +8,6 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 
 import journal
-from benchmarks import versions
 
 
 @dataclass
@@ -23,16 +22,15 @@ class Closed:
     """The event for which the worker waits in vain, so that it reads every event but runs no job."""
 
 
-_EVENTS = versions.events_option(Deposited | Closed)
 _resources = ExitStack()
 _journals: dict[str, journal.Journal] = {}
 
 
 def start_worker(location: str) -> None:
     """Run a worker until `close`."""
-    app = _resources.enter_context(closing(journal.App(location, **_EVENTS)))
+    app = _resources.enter_context(closing(journal.App(location, events=Deposited | Closed)))
 
-    @versions.reaction(app, Closed)
+    @app.reaction(Closed)
     def say_goodbye(_: journal.Committed[Closed]) -> None:
         pass
 
@@ -41,7 +39,7 @@ def start_worker(location: str) -> None:
 
 def connect(location: str) -> None:
     """Open a journal for `append`, until `close`."""
-    _journals[location] = _resources.enter_context(journal.open(location, **_EVENTS))
+    _journals[location] = _resources.enter_context(journal.open(location, events=Deposited | Closed))
 
 
 def append(location: str, threads: int, starts_at: float, ends_at: float) -> int:

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from benchmarks import versions
 from benchmarks.unit import load
 from journal import App, Committed, Reducer, Refused, Transaction
 
@@ -20,7 +19,7 @@ class Booked:
     number: int
 
 
-_OPTIONS = versions.events_option(Booked) | {"state": Reducer(initial=int, apply=lambda count, _: count + 1, type=int)}
+_COUNT = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
 
 
 def _book(tx: Transaction, number: int) -> None:
@@ -37,7 +36,7 @@ def _journal_location(location: str) -> str:
 @contextmanager
 def caller(location: str) -> Iterator[Callable[[int], object]]:
     """Provide the command in a process without a worker."""
-    with journal.open(_journal_location(location), **_OPTIONS) as opened:
+    with journal.open(_journal_location(location), events=Booked, state=_COUNT) as opened:
         yield lambda number: opened.execute(_book, number, key=str(number))
 
 
@@ -55,7 +54,7 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             borrow = partial(nullcontext, stack.enter_context(closing(load.connect(location))))
             insert = "INSERT INTO guests VALUES (?)"
 
-        app = App(_journal_location(location), concurrency=load.THREADS, **_OPTIONS)
+        app = App(_journal_location(location), concurrency=load.THREADS, events=Booked, state=_COUNT)
         stack.callback(app.close)
         uncommitted: list[int] = []
 
@@ -70,13 +69,13 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
         def mail(number: int) -> None:
             observer.mail(number)
 
-        @versions.reaction(app, Booked)
+        @app.reaction(Booked)
         def confirm(event: Committed[Booked]) -> None:
-            mail(versions.data_of(event).number)
+            mail(event.data.number)
 
         @app.read_model(connect, reset=["DROP TABLE IF EXISTS guests", load.CREATE_TABLE])
         def guests(db: Any, event: Committed[Booked]) -> None:
-            number = versions.data_of(event).number
+            number = event.data.number
             db.execute(insert, (number,))
             uncommitted.append(number)
 

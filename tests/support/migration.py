@@ -1,24 +1,16 @@
 """Processes that run another version of the library, and the journals that releases write, as a pytest plugin."""
 
-import contextlib
-import functools
-import io
 import json
 import os
 import subprocess
 import sys
-import zipfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {
-    "0.7": "def240b98fbdae77b153f5f84a13a030ef7edd7f",
-    "1.0.0rc1": "4f2070919bff14dff8364d27c01812ae514af187",
-}
 
 _MAIN = """
 import json, sys, journal
@@ -83,47 +75,6 @@ class OtherVersion:
         self.process.communicate()
 
 
-def extract_release(release: str, directory: Path) -> Path:
-    """Put the packages, examples and tests of a release into a directory, and return that directory."""
-    command = ["git", "archive", "--format=zip", COMMITS[release], "journal", "recovery", "docs/examples", "tests"]
-    archive = subprocess.check_output(command, cwd=ROOT)
-    zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
-    return directory
-
-
-@pytest.fixture(scope="session")
-def release_source(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Return a function that returns a directory with the packages, examples and tests of a release, such as "0.7".
-
-    Mark the test with `needs("git history")`.
-    """
-
-    @functools.cache
-    def extract(release: str) -> Path:
-        try:
-            return extract_release(release, tmp_path_factory.mktemp("release"))
-        except (FileNotFoundError, subprocess.CalledProcessError):
-            if os.environ.get("JOURNAL_REQUIRE_PROGRAMS"):
-                raise
-            pytest.skip(f"the commit of version {release} is not available")
-
-    return extract
-
-
-@pytest.fixture
-def old_version(release_source: Callable[[str], Path]) -> Iterator[OtherVersion]:
-    """Provide a process of the release whose journals need a migration."""
-    with contextlib.closing(OtherVersion(release_source("0.7"))) as process:
-        yield process
-
-
-@pytest.fixture
-def rc1(release_source: Callable[[str], Path]) -> Iterator[OtherVersion]:
-    """Provide a process of version 1.0.0rc1, which can share a journal with this version."""
-    with contextlib.closing(OtherVersion(release_source("1.0.0rc1"))) as process:
-        yield process
-
-
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def new_journal_location(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Callable[[], str]:
     """Return a function that returns an unused location, for each store."""
@@ -131,20 +82,3 @@ def new_journal_location(request: pytest.FixtureRequest, tmp_path_factory: pytes
         new_url: Callable[[], str] = request.getfixturevalue("new_postgres_url")
         return new_url
     return lambda: str(tmp_path_factory.mktemp("journal"))
-
-
-def write_old_journal(old_version: OtherVersion, location: str) -> str:
-    """Create a journal with one operation, and return its location. The process keeps it in the variable `location`."""
-    old_version.run(f"location = {location!r}")
-    old_version.run("with journal.open(location) as j: j.append('orders', 'book', op_id='1')")
-    return location
-
-
-def run_old_command(old_version: OtherVersion, *arguments: str) -> str:
-    """Run a `journal` command of the other version, check that it succeeds, and return its output."""
-    old_version.run("import subprocess")
-    command = [sys.executable, "-m", "journal", *arguments]
-    old_version.run(f"done = subprocess.run({command!r}, stdin=subprocess.DEVNULL, capture_output=True, text=True)")
-    status, output = old_version.evaluate("done.returncode, done.stdout + done.stderr")
-    assert status == 0, output
-    return str(output)

@@ -18,5 +18,4 @@ ERROR_SUBCLASSES = [
     "JournalClosedError",
     "JournalBusyError",
     "UnsupportedFormatError",
-    "MigrationRefusedError",
 ]

@@ -31,14 +31,14 @@ _DEFAULTS = {
 
 
 def stored_entry(*, extra: bytes = b"", **fields: Any) -> bytes:
-    """Return a row as the SQL functions of version 0.7 accepted it. `extra` is the MessagePack of an unknown field."""
+    """Return an outbox row with unchecked fields. `extra` is the MessagePack of an unknown field."""
     values = list((_DEFAULTS | {"at": time.time_ns()} | fields).values())
     header = b"\xdc" + (len(values) + bool(extra)).to_bytes(2)
     return header + b"".join(map(msgspec.msgpack.encode, values)) + extra
 
 
 def insert_stored(connection: Any, row: bytes) -> int:
-    """Put a row into the outbox of a PostgreSQL journal as version 0.7 did, and return its ID."""
+    """Put a row into the outbox of a PostgreSQL journal without any check, and return its ID."""
     (number,) = connection.execute("SELECT nextval('outbox_ids')").fetchone()
     connection.execute("INSERT INTO map VALUES (0, %s, %s)", [OUTBOX + pack_u64(number), row])
     return int(number)

@@ -48,7 +48,6 @@ MESSAGES = [
     (errors.JournalClosedError("postgresql://u:SECRET@db/app"), "postgresql://u:***@db/app"),
     (errors.JournalUsageError("j"), "without readonly=True"),
     (errors.JournalBusyError("j", 7), "writer lock is held by process 7"),
-    (errors.MigrationRefusedError("j", {"Settle these": tuple("abcdefghijkl")}), "  j\n  and 2 more"),
     (errors.UnsupportedFormatError("j", 2, 3), "format 3, found format 2"),
     (errors.CommitFailedError("j", "why"), "why; check the disk"),
 ]

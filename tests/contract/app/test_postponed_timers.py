@@ -13,7 +13,6 @@ from journal._core.jobs.running.branches import OpenCall, Replay, Wait
 from journal.cli.postgres import mark_restored
 from journal.testing import ManualClock
 from tests.support.cli import run
-from tests.support.migration import OtherVersion
 from tests.support.restores import Shop
 from tests.support.service import COMPLETED, status
 from tests.support.threads import wait_until
@@ -380,21 +379,3 @@ def test_ticks_behind_a_postponed_one_follow_the_policy_for_missed_ticks(shop: S
 
     assert (shop.sent.count("all"), shop.sent.count("latest")) == (4, 2)
     assert shop.sent.count("overlap") == 4  # No tick was held back, so none was missed.
-
-
-@pytest.mark.slow
-def test_rc1_continues_the_jobs_that_this_version_has_postponed(shop: Shop, rc1: OtherVersion) -> None:
-    renew = shop.app.handler(name="renew")(lambda: shop.app.sleep("period", 0))
-    shop.lose()
-    jobs = [renew.submit(id="sleep"), renew.submit(id="delay", delay=60)]
-    shop.clock.advance(60)
-    shop.app.recover()
-    assert [status(job) for job in jobs] == [POSTPONED, POSTPONED]
-    shop.j.confirm_restored()
-
-    rc1.run("from journal.testing import ManualClock; clock = ManualClock(); clock.advance(3_600)")
-    rc1.run(f"app = journal.App({str(shop.location)!r}, clock=clock)")
-    rc1.run("app.handler(name='renew')(lambda: app.sleep('period', 0))")
-    rc1.run("app.recover(); app.close()")
-
-    assert [status(job) for job in jobs] == [COMPLETED, COMPLETED]

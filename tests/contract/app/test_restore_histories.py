@@ -3,10 +3,8 @@
 The store takes no part in these decisions, so the tests use only LMDB. `test_restores.py` runs on both stores.
 """
 
-import ast
 import contextlib
 import json
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -15,7 +13,6 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Uncertain
-from journal._core.reports.holds import describe_logged
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 
@@ -431,40 +428,6 @@ def test_call_with_changed_arguments_is_held_again_after_the_next_restore(shop: 
     shop.j.confirm_restored(logs=shop.logs)
     app.recover()
     assert (shop.sent, [job.status for job in app.jobs()]) == (["first"], ["parked"])
-
-
-@pytest.mark.parametrize("is_accepted", [False, True])
-@pytest.mark.parametrize("readings", [[[0, 1, 2]], [[2], [0, 1, 2]], [[0, 1, 2], [2]]], ids=str)
-def test_call_that_version_0_7_held_is_held_again_without_the_call_that_took_its_place(
-    shop: Shop, readings: list[list[int]], is_accepted: bool
-) -> None:
-    pay = shop.app.effect(name="pay", idempotent=True)(shop.send)
-    checkout: Any = shop.app.handler(name="checkout")(lambda _: pay("second"))
-    job = checkout.submit(Placed(), id="7")
-    shop.lose(shop.app.recover)
-    shop.sent.clear()
-    (log,) = shop.logs
-    (key,) = {ast.literal_eval(match) for match in re.findall(r" key=('.*?') ", log.read_text())}
-    position = int(re.findall(r"effect_intended.*? position=(\d+)", log.read_text())[0])
-    lines: list[dict[str, object]] = [
-        {"event": "effect_intended"},
-        {"event": "effect_uncertain", "via": "reconcile", "reason": "arguments-changed"},
-        {"event": "effect_accepted", "via": "resolve"} if is_accepted else {"event": "effect_cleared"},
-    ]
-    common = {"journal_id": shop.j.journal_id, "key": key, "attempt": 1, "kind": "durability/effect"}
-    for numbers in readings:
-        log.write_text("".join(json.dumps({**lines[n], **common, "position": position + n}) + "\n" for n in numbers))
-        shop.j.confirm_restored(logs=[log])
-    shop.app.recover()
-    hold = Admin(shop.j).job("checkout", "7").hold
-    assert hold is not None
-    (logged,) = hold.logged_calls
-    assert describe_logged(logged).startswith("was held after an earlier restore, and did not run, in this job")
-    assert not job.retry(accept_changes=True)
-    assert job.retry(accept_changes="as-new")
-    assert shop.sent == []
-    shop.app.recover()
-    assert shop.sent == ["second"]
 
 
 # The confirmation

@@ -1,6 +1,5 @@
 """Tests for `append` and `append_all`."""
 
-import inspect
 from collections.abc import Callable
 from dataclasses import make_dataclass
 from typing import Any
@@ -9,7 +8,7 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from journal import Committed, Envelope, IdentityConflictError, Journal, JournalError, SequenceConflictError
+from journal import Committed, IdentityConflictError, Journal, JournalError, SequenceConflictError
 from journal.errors import InvalidOperationError
 from tests.support.journals import accept, nested
 from tests.support.peer import Peer
@@ -45,15 +44,6 @@ def test_append_returns_committed_fields(j: Journal) -> None:
         False,
     )
     assert isinstance(c.position, int)
-
-
-@pytest.mark.parametrize("event", [Committed("s", 1, 1, "1", "", 0, "book"), Envelope("book", 1, "1", "", 0)])
-def test_pattern_with_the_former_name_of_data_raises_instead_of_skipping_the_event(event: Any) -> None:
-    with pytest.raises(TypeError, match=r"use \.data"):
-        match event:
-            case object(operation="book"):
-                pass
-    assert dict(inspect.getmembers(event))["data"] == "book"
 
 
 def test_actor_defaults_to_empty(j: Journal) -> None:

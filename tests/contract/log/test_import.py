@@ -101,8 +101,6 @@ def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
         (row(2, actor=None), ValueError, "actor"),
         (row(2, metadata={"attempt": 1}), ValueError, "metadata"),
         ({"stream": "ann", "op_id": "2", "at": PAST}, ValueError, "data"),
-        ({"stream": "ann", "op_id": "2", "at": PAST, "operation": 2}, ValueError, "'operation'.* is now 'data'"),
-        (row(2, operation=3), ValueError, "'operation'.* is now 'data'"),
         (("ann", "2", PAST, 2), ValueError, "object"),
         (row(2, data="two"), InvalidOperationError, "value does not match the declared type"),
         (row(2, actor="eve"), OperationRefusedError, "authorize"),

@@ -68,7 +68,7 @@ def claim_breakpoint(point: str) -> bool:
 
 
 def reach(point: str) -> None:
-    """Freeze this process at a breakpoint that is set. The upgrade tests replace this function in `bank_process.py`."""
+    """Freeze this process at a breakpoint that is set."""
     if claim_breakpoint(point):
         signal.raise_signal(signal.SIGSTOP)
 

@@ -67,7 +67,7 @@ def valid_fields(random: Random, number: int, waiting_jobs: list[str]) -> dict[s
 
 
 def insert_hostile(connection: Any, journal_id: str, random: Random, valid: dict[str, Any]) -> None:
-    """Insert a variation of a valid entry, through a SQL function or as a row that version 0.7 has left."""
+    """Insert a variation of a valid entry, through a SQL function or directly as a row."""
     fields = valid | {name: random.choice(_HOSTILE[name]) for name in random.sample([*_HOSTILE], random.randint(1, 3))}
     if random.random() < 0.1:
         fields["payload"] = _damaged(random, fields.get("payload", b"1"))
@@ -75,7 +75,7 @@ def insert_hostile(connection: Any, journal_id: str, random: Random, valid: dict
         fields["payload"] = b'"%b"' % (b"x" * (VALUE_BYTES_MAX - random.choice([1, 2])))
     has_too_many_labels = len(fields.get("labels", ())) > 8  # The function would raise.
     if has_too_many_labels or random.random() < 0.5:
-        insert_stored(connection, _old_row(random, fields))
+        insert_stored(connection, _raw_row(random, fields))
         return
     arguments = _arguments(fields)
     if random.random() < 0.1:
@@ -104,7 +104,7 @@ def _arguments(fields: dict[str, Any]) -> dict[str, Any]:
     return arguments
 
 
-def _old_row(random: Random, fields: dict[str, Any]) -> bytes:
+def _raw_row(random: Random, fields: dict[str, Any]) -> bytes:
     match random.choice(["plain"] * 5 + ["reason", "type", "field", "damage", "junk"]):
         case "reason":
             return stored_entry(**fields, reason=random.choice(_REASONS))

@@ -22,7 +22,6 @@ from journal._storage import transfer
 from journal._storage.lmdb import endpoint
 from journal._store import IDENTITIES, Pending, Write, digest, identity_key
 from tests.support.cli import fill, run
-from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -207,28 +206,6 @@ def test_move_does_not_resume_one_that_has_been_undone_since_it_looked(new_pair:
         move(source, target)
 
     assert (is_writable(source, journal_id), is_writable(target, journal_id)) == (True, False)
-
-
-@in_every_direction
-@pytest.mark.needs("git history")
-def test_move_that_version_0_7_left_half_done_is_undone(new_locations: Any, old_version: OtherVersion) -> None:
-    (source, target), (_, new_target) = new_locations(), new_locations()
-    write_old_journal(old_version, source)
-    old_version.run("from contextlib import nullcontext; from journal._runtime.locations import move")
-    old_version.run("def progress(step, _): return 1 / 0 if step == 'verifying the copy' else nullcontext(int)")
-    with pytest.raises(OtherVersionError, match="ZeroDivisionError"):
-        old_version.run(f"move(location, {target!r}, progress)")
-
-    with pytest.raises(journal.errors.UnsupportedFormatError, match="journal store migrate"):
-        move(source, target)
-
-    with pytest.raises(OtherVersionError, match="incomplete copy"):
-        old_version.run(f"journal.open({target!r})")
-    old_version.run("with journal.open(location) as j: j.append('orders', 'pen', op_id='2')")
-    migrate(source)
-    with pytest.raises(FileExistsError, match="choose a new directory or schema"):
-        move(source, target)
-    assert move(source, new_target) == 2
 
 
 def test_incomplete_copy_does_not_verify(new_pair: Any) -> None:

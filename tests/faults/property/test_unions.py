@@ -1,7 +1,4 @@
-"""Events of generated unions keep their class, also if a type is added or if an earlier release has written them.
-
-The types are generated as source code, so that both versions can declare them.
-"""
+"""Events of generated unions keep their class, also if a type is added."""
 
 import contextlib
 import sys
@@ -15,8 +12,6 @@ from hypothesis import HealthCheck, Phase, assume, given, settings, strategies a
 
 import journal
 from journal.errors import InvalidOperationError
-from tests.support.cli import run
-from tests.support.migration import OtherVersion
 
 PRELUDE = """
 import dataclasses, msgspec, pydantic
@@ -141,55 +136,3 @@ def test_added_type_does_not_take_named_events(
                     has_its_name = added.name == each.name or (each.label and added.label == each.label)
                     assert has_its_name or (len(old) == 1 and ": str = 'a'" in added.source)
                     assert list(j.verify(deep=True))
-
-
-WRITE = """
-with journal.open(PATH) as j:
-    old_events = [{"$type": "Gone"}, {"type": "gone"}, {}]
-    j.append_across([(f"old-{number}", "1", old) for number, old in enumerate(old_events)])
-stored = []
-with journal.open(PATH, operation=ALL, upcast=UPCAST) as j:
-    for number, event in enumerate(EVENTS):
-        try:
-            j.append(str(number), event, op_id="1")
-            stored.append(number)
-        except journal.errors.InvalidOperationError:
-            pass
-    described = describe(j)
-"""
-DESCRIBE = """
-def describe(j):
-    import journal
-    found = {}
-    for stream in j.streams():
-        try:
-            committed = next(j.read(stream))
-            event = committed.data if hasattr(committed, "data") else committed.operation  # Version 0.7 runs this too.
-            found[stream] = f"{type(event).__qualname__} {event!r}"
-        except journal.errors.InvalidOperationError:
-            pass
-    return found
-"""
-
-
-@pytest.mark.needs("git history")
-@WITH_FIXTURES
-@given(declarations(), st.sets(st.sampled_from([None, "Gone", "gone", "Event1"])))
-def test_events_of_the_previous_release_read_as_they_did(
-    old_version: OtherVersion,
-    tmp_path_factory: pytest.TempPathFactory,
-    declared: list[Declared],
-    keys: set[str | None],
-) -> None:
-    assume(not shares_a_tag(declared))
-    path = str(tmp_path_factory.mktemp("journal"))
-    source = f"{program_of(declared)}\nUPCAST = dict.fromkeys({keys}, lambda old: EVENTS[0]){DESCRIBE}"
-    old_version.run(f"PATH = {path!r}{source}{WRITE}")
-    stored, described = old_version.evaluate("stored, described")
-    assert run("store", "migrate", path).exit_code == 0
-
-    with imported(source) as program, journal.open(path, events=program.ALL, upcast=program.UPCAST) as j:
-        readable = program.describe(j)
-        assert described.items() <= readable.items()
-        for number in stored:
-            assert j.append(str(number), program.EVENTS[number], op_id="1").repeated

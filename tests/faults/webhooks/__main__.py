@@ -7,7 +7,6 @@ import tempfile
 from pathlib import Path
 
 from tests.faults.webhooks.campaign import generate, replicated_server, run
-from tests.support.migration import extract_release
 from tests.support.postgres import cluster_root
 
 
@@ -15,7 +14,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.webhooks", description=__doc__)
     parser.add_argument("store", choices=["lmdb", "postgres"])
     parser.add_argument("--input", type=Path, help="JSON Lines with the keys delivery, event and payload")
-    parser.add_argument("--beside-rc1", action="store_true", help="two processes run 1.0.0rc1, with a saved number")
     parser.add_argument("--kills", type=int, default=40)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
@@ -26,21 +24,12 @@ def main() -> None:
 
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        old_source = extract_release("1.0.0rc1", directory / "rc1") if options.beside_rc1 else None
         location = str(directory / "journal")
         fail_over = None
         if options.store == "postgres":
             stack.enter_context(cluster_root())
             location, fail_over = stack.enter_context(replicated_server())
-        counts = run(
-            directory,
-            location,
-            webhooks,
-            kills=options.kills,
-            fail_over=fail_over,
-            old_source=old_source,
-            seed=options.seed,
-        )
+        counts = run(directory, location, webhooks, kills=options.kills, fail_over=fail_over, seed=options.seed)
     print(counts)
     print("all checks hold")
 

@@ -72,13 +72,12 @@ def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
 
 
 class Campaign:
-    """The sender, and the supervisor of the processes. If `old` is given, it starts every second one."""
+    """The sender, and the supervisor of the processes."""
 
-    def __init__(self, directory: Path, location: str, new: Forks, old: Forks | None) -> None:
+    def __init__(self, directory: Path, location: str, forks: Forks) -> None:
         self._directory = directory
         self._location = location
-        self._old = old
-        self._forks = [old if old and slot % 2 else new for slot in range(PROCESSES)]
+        self._forks = forks
         self._sent = 0
         self._requests: set[str] = set()
         self.kills = 0
@@ -114,8 +113,7 @@ class Campaign:
         self._supervise(lambda: not self._pids)
 
     def _start(self, slot: int) -> int:
-        forks = self._forks[slot]
-        return forks.start(str(self._directory), self._location, slot, forks is self._old)
+        return self._forks.start(str(self._directory), self._location, slot)
 
     def _send(self, batch: list[Webhook]) -> None:
         for webhook in batch:
@@ -138,7 +136,7 @@ class Campaign:
             assert time.monotonic() < deadline, f"stuck; missing: {self._requests - set(read_ledger(self._directory))}"
             time.sleep(2 * POLL_SECONDS)
             for slot, pid in list(self._pids.items()):
-                code = self._forks[slot].exit_code(pid)
+                code = self._forks.exit_code(pid)
                 if code == -signal.SIGKILL:
                     self.kills += 1
                     self._pids[slot] = self._start(slot)
@@ -147,7 +145,7 @@ class Campaign:
                     del self._pids[slot]
 
 
-def check(directory: Path, location: str, webhooks: list[Webhook], *, has_old_release: bool) -> None:
+def check(directory: Path, location: str, webhooks: list[Webhook]) -> None:
     by_id = {webhook["delivery"]: webhook for webhook in webhooks}
     with journal.open(location, readonly=True) as j:
         events = list(j.read())
@@ -156,8 +154,7 @@ def check(directory: Path, location: str, webhooks: list[Webhook], *, has_old_re
         expected = [request for event in events for request in requests_of(event.data)]
         assert read_ledger(directory) == expected, "a request was repeated, lost or out of order"
         assert list(j.verify(deep=True)) == []
-        if not has_old_release:  # A late `save_cursor` can lower the cursor.
-            assert j.cursor(CURSOR) >= events[-1].position
+        assert j.cursor(CURSOR) >= events[-1].position
 
 
 def run(
@@ -167,28 +164,22 @@ def run(
     *,
     kills: int,
     fail_over: Callable[[], None] | None = None,
-    old_source: Path | None = None,
     seed: int = 1,
 ) -> dict[str, object]:
     """Run a campaign, check it, and return its counts."""
     rng = random.Random(seed)
     batches = iter(split(webhooks, kills + 1 if fail_over else kills))
-    with contextlib.ExitStack() as stack:
-
-        def load(source: Path) -> Forks:
-            return stack.enter_context(contextlib.closing(Forks(source, service.__file__)))
-
-        campaign = Campaign(directory, location, load(ROOT), load(old_source) if old_source else None)
+    with contextlib.closing(Forks(ROOT, service.__file__)) as forks:
+        campaign = Campaign(directory, location, forks)
         for number in range(kills):
             if fail_over and number == kills // 2:
                 campaign.fail_over_during(next(batches), fail_over)
             campaign.kill_during(next(batches), KILLS[number % len(KILLS)], rng)
         campaign.finish()
-    check(directory, location, webhooks, has_old_release=old_source is not None)
+    check(directory, location, webhooks)
     return {
         "webhooks": len(webhooks),
         "kills": campaign.kills,
         "requests": len(read_ledger(directory)),
-        "senders": dict(Counter(read_lines(directory / "senders"))),
         "stops": dict(Counter(read_lines(directory / "stops"))),
     }

@@ -1,7 +1,4 @@
-"""A process that stores its share of the webhooks, and calls `recover` at startup and after each one.
-
-Version 1.0.0rc1 runs this file too, so it imports only helpers that this release has.
-"""
+"""A process that stores its share of the webhooks, and calls `recover` at startup and after each one."""
 
 import json
 import os
@@ -39,9 +36,8 @@ def read_ledger(directory: Path) -> list[str]:
 
 
 class Service:
-    def __init__(self, directory: Path, uses_number: bool) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._uses_number = uses_number
 
     def serve(self, location: str, slot: int) -> None:
         acknowledged = self._directory / f"acknowledged-{slot}"
@@ -74,15 +70,11 @@ class Service:
 
     def _settle(self, j: Journal) -> None:
         while stop := self._retry(partial(self._recover, j)).stopped:
-            append_line(self._directory / "stops", f"{'number' if self._uses_number else 'name'}: {stop.reason}")
+            append_line(self._directory / "stops", stop.reason)
             time.sleep(POLL_SECONDS)
 
     def _recover(self, j: Journal) -> journal.Settled:
-        if not self._uses_number:
-            return j.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=90)
-        settled = j.recover(j.cursor(CURSOR), intents=self._intents)
-        j.save_cursor(CURSOR, settled)
-        return settled
+        return j.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=90)
 
     def _intents(self, event: Committed) -> list[Intent]:
         return [
@@ -94,7 +86,6 @@ class Service:
         self._crash_point("before-request")
         with (self._directory / "ledger").open("a") as ledger:
             ledger.write(f"{request}\n")
-        append_line(self._directory / "senders", "number" if self._uses_number else "name")
         self._crash_point("after-request")
         if self._take_fault("await-failover"):
             while not (self._directory / "failover-ended").exists():
@@ -119,5 +110,5 @@ class Service:
         return True
 
 
-def main(directory: str, location: str, slot: int, uses_number: bool) -> None:
-    Service(Path(directory), uses_number).serve(location, slot)
+def main(directory: str, location: str, slot: int) -> None:
+    Service(Path(directory)).serve(location, slot)

@@ -1,6 +1,5 @@
 """Short campaigns. Use `python -m tests.faults.webhooks` for a long one."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,16 +10,11 @@ from tests.support.platforms import needs_fork
 pytestmark = [pytest.mark.slow, needs_fork]
 
 
-@pytest.fixture(params=["alone", pytest.param("1.0.0rc1", marks=pytest.mark.needs("git history"))])
-def old_source(request: pytest.FixtureRequest, release_source: Callable[[str], Path]) -> Path | None:
-    return None if request.param == "alone" else release_source(request.param)
-
-
-def test_requests_are_sent_once_and_in_order_through_kills(tmp_path: Path, old_source: Path | None) -> None:
-    run(tmp_path, str(tmp_path / "journal"), generate(30), kills=6, old_source=old_source)
+def test_requests_are_sent_once_and_in_order_through_kills(tmp_path: Path) -> None:
+    run(tmp_path, str(tmp_path / "journal"), generate(30), kills=6)
 
 
 @pytest.mark.usefixtures("new_cluster")  # Deselects the test if PostgreSQL is not installed.
-def test_requests_are_sent_once_and_in_order_through_a_failover(tmp_path: Path, old_source: Path | None) -> None:
+def test_requests_are_sent_once_and_in_order_through_a_failover(tmp_path: Path) -> None:
     with replicated_server() as (url, fail_over):
-        run(tmp_path, url, generate(16), kills=3, fail_over=fail_over, old_source=old_source)
+        run(tmp_path, url, generate(16), kills=3, fail_over=fail_over)

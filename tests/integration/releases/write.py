@@ -3,34 +3,14 @@
 Usage: python -m tests.integration.releases.write RELEASE NAME...
 """
 
-import contextlib
 import re
 import shutil
 import sys
 import tempfile
 from pathlib import Path
 
-from tests.integration.releases.settlements import SETTLEMENTS
-from tests.support import cli, postgres
-from tests.support.migration import OtherVersion, extract_release
+from tests.support import postgres
 from tests.support.releases import RELEASES, SCHEMA, STORES, Fixture, checksum, run_program
-
-MIGRATED_FROM = {
-    "migrated": ("v0.7", "jobs"),
-    "migrated_service": ("v0.7", "service"),
-    "migrated_window": ("v0.7", "window"),
-}
-"""The new fixtures that do not start empty, each with the release and name of the fixture that it continues."""
-
-
-def load_and_migrate(earlier: Fixture, location: str, work: Path) -> None:
-    earlier.load(location, work)
-    for settlement in SETTLEMENTS.get((earlier.release, earlier.name), []):
-        source = extract_release(earlier.release.removeprefix("v"), work / "release")
-        with contextlib.closing(OtherVersion(source)) as old_version:
-            settlement.settle(old_version, location, work)
-    migration = cli.run("store", "migrate", location)
-    assert migration.exit_code == 0, migration.output
 
 
 def write(fixture: Fixture, server: str, work: Path) -> None:
@@ -39,8 +19,6 @@ def write(fixture: Fixture, server: str, work: Path) -> None:
     program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
     location = str(work / "data") if fixture.store == "lmdb" else postgres.with_schema(server, SCHEMA)
     (work / "provider.jsonl").touch()
-    if fixture.name in MIGRATED_FROM:
-        load_and_migrate(Fixture(*MIGRATED_FROM[fixture.name], fixture.store), location, work)
     run_program(program, "start", fixture.name, location, work)
     fixture.write("provider.jsonl", (work / "provider.jsonl").read_bytes())
     if fixture.name == "backup":
