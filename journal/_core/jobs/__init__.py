@@ -20,7 +20,7 @@ conflicts if the job has changed since it was read. `journal._format.job_index` 
     FAILING                             the unfinished jobs that have an error, for operators
     ORDER_GROUPS, GROUP_HEADS           the unfinished jobs of each `ordered_by` value, and the first of them
     CALLS, CALLERS, LOOKUPS             the calls: by job, by effect or step, and by when a worker should check them
-    EVENTS, PUBLISHED                   the values that were delivered to each job, and those that it has published
+    MESSAGES, PUBLISHED                 the values that were delivered to each job, and those that it has published
     SUBMISSIONS, CHILDREN               the delays and parents of jobs, and each job's children
     LABELS, LABELLED                    each job's labels, and each label's jobs
     LIMITS, SATURATED                   the counts of limits: by name, and with waiters

@@ -21,8 +21,8 @@ def apply_on_commit(opener: SessionOpener, connection: Any, entries: list[Outbox
 def _apply(opener: SessionOpener, entries: list[OutboxRow]) -> None:
     first = entries[0]
     handler = handler_named(opener, first.handler)
-    if first.event is not None:
-        handler.job(first.op_id).deliver(first.event, decode_json(first.payload), id=first.event_id)
+    if first.message is not None:
+        handler.job(first.op_id).deliver(first.message, decode_json(first.payload), id=first.message_id)
         return
     schema = handler._submitter(opener.get()).handler.schema  # noqa: SLF001 - private to users
     items = [(entry.op_id, schema.decode(entry.payload)) for entry in entries]

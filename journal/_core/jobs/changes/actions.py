@@ -30,14 +30,14 @@ def commit_unrecorded(decide: Decide) -> Steps[bool]:
     return bool(receipt.write.answer)
 
 
-def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = commit_unrecorded) -> Steps[bool]:
+def deliver(message: MessageRecord, ctx: Context, find: Find, commit: Commit = commit_unrecorded) -> Steps[bool]:
     """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
 
     def decide(reader: Reader) -> Write:
         row = find(reader)
         now = ctx.now()  # The commit may have waited for a lock.
-        write = messages.delivery(reader, row, replace(event, at=now), now)
-        return replace(write, answer=messages.is_accepted(ctx, write, event))
+        write = messages.delivery(reader, row, replace(message, at=now), now)
+        return replace(write, answer=messages.is_accepted(ctx, write, message))
 
     return commit(decide)
 

@@ -37,7 +37,7 @@ class Inbox(msgspec.Struct, eq=False):
         It reads as many at once as the job has taken, so that a long queue needs few reads.
         """
         used, count = self.used(), len(set(self._taken_by.values())) or 1
-        queued = _locate_values(reader, keys.events_prefix(self.job, name))
+        queued = _locate_values(reader, keys.messages_prefix(self.job, name))
         unused = [key for key, position in queued.items() if position not in used]
         for start in range(0, len(unused), count):
             self.load(reader, unused[start : start + count])
@@ -47,12 +47,12 @@ class Inbox(msgspec.Struct, eq=False):
     def read_for_replay(self, reader: Reader, awaited: Iterable[str]) -> None:
         """Read the values that waits have taken, and the first other value of each name in `awaited`."""
         taken = set(self._taken_by.values()) - {0}
-        prefixes = {keys.events_prefix(self.job, name) for name in awaited}
+        prefixes = {keys.messages_prefix(self.job, name) for name in awaited}
         if not taken and not prefixes:
             return
-        prefix_bytes = len(keys.events_prefix(self.job, ""))
+        prefix_bytes = len(keys.messages_prefix(self.job, ""))
         wanted = []
-        for key, position in _locate_values(reader, keys.EVENTS + self.job).items():
+        for key, position in _locate_values(reader, keys.MESSAGES + self.job).items():
             if position in taken:
                 wanted.append(key)
             elif key[:prefix_bytes] in prefixes:
@@ -94,14 +94,14 @@ def _locate_values(reader: Reader, prefix: bytes) -> dict[bytes, int]:
     return dict(sorted(positions.items(), key=itemgetter(1)))
 
 
-def event_topic(name: str) -> bytes:
+def message_topic(name: str) -> bytes:
     """Return the topic of a job's values with a name."""
-    return Topic.EVENT + name.encode()
+    return Topic.MESSAGE + name.encode()
 
 
-def event_names(topics: Iterable[bytes]) -> list[str]:
+def message_names(topics: Iterable[bytes]) -> list[str]:
     """Return the names in the message topics among `topics`."""
-    return [topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)]
+    return [topic[1:].decode() for topic in topics if topic.startswith(Topic.MESSAGE)]
 
 
 def job_topic(job: JobRecord) -> bytes:
@@ -138,16 +138,16 @@ def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]
 
 def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:
     """Return whether a job in `topics` has finished, or a message there has a value that is not in `used`."""
-    for name in event_names(topics):
-        if any(position not in used for position in _locate_values(reader, keys.events_prefix(job, name)).values()):
+    for name in message_names(topics):
+        if any(position not in used for position in _locate_values(reader, keys.messages_prefix(job, name)).values()):
             return True
     return bool(locate_finished(reader, topics))
 
 
 def changed_topics(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> set[bytes]:
     """Return the topics for which `has_changed` is true."""
-    events = [topic for topic in topics if topic.startswith(Topic.EVENT)]
-    changed = {topic for topic in events if has_changed(reader, job, [topic], used)}
+    messages = [topic for topic in topics if topic.startswith(Topic.MESSAGE)]
+    changed = {topic for topic in messages if has_changed(reader, job, [topic], used)}
     return changed | locate_finished(reader, topics).keys()
 
 
@@ -160,10 +160,10 @@ def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[by
     for topic in topics:
         if topic.startswith(Topic.DELETED_JOB):
             ready[topic] = Row(b"", 0, MessageRecord(b"", "", int.from_bytes(topic[-8:]), None))
-    for name in event_names(topics):
+    for name in message_names(topics):
         inbox.read(reader, name)
         if value := inbox.next_value(name):
-            ready[event_topic(name)] = value
+            ready[message_topic(name)] = value
     return ready
 
 
@@ -187,7 +187,7 @@ def wake_watchers(reader: Reader, job: JobRecord, at: int, *, has_completed: boo
 
 def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
     """Read the values that a job has not taken. One that has ended a `wait_any` or `wait_all` counts as read."""
-    queued = _locate_values(reader, keys.EVENTS + keys.key_of(job))
+    queued = _locate_values(reader, keys.MESSAGES + keys.key_of(job))
     if not queued:
         return []
     inbox = Inbox(keys.key_of(job))
@@ -196,7 +196,7 @@ def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
         call = row.record
         inbox.note_call(call)
         if call.sources:
-            noticed.update(event_names(call.sources[index] for index in call.answer or ()))
+            noticed.update(message_names(call.sources[index] for index in call.answer or ()))
         elif call.kind == "wait" and call.answer:
             noticed.discard(call.name)
     taken = inbox.used()

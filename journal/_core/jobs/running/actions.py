@@ -28,7 +28,7 @@ class _Refused(BaseException):
 
 
 class RecordedAction:
-    """An action that a handler takes. `event` is the value that it delivers, if any, and has the type `value_type`."""
+    """An action that a handler takes. `message` is the value that it delivers, if any, of type `value_type`."""
 
     def __init__(
         self,
@@ -36,20 +36,20 @@ class RecordedAction:
         open_call: OpenCall,
         kind: CallKind,
         target: JobName,
-        event: MessageRecord | None = None,
+        message: MessageRecord | None = None,
         *,
         value_type: type = object,
     ) -> None:
         self._execution = execution
         self._open_call = open_call
         self._target = target
-        self._event = event
+        self._message = message
         self._value_type = value_type
         path = [target.handler, target.op_id]
         message_id, value_hash = "", b""
-        if event is not None:
-            path.append(event.name)
-            message_id, value_hash = event.id or "", digest(event.value or b"")
+        if message is not None:
+            path.append(message.name)
+            message_id, value_hash = message.id or "", digest(message.value or b"")
         number = execution.count_use(("action", kind, tuple(path), message_id))
         key = encode_key((*path, message_id, number))
         self._call = execution.new_call(open_call, kind, key, "/".join(path), value_hash=value_hash)
@@ -119,9 +119,9 @@ class RecordedAction:
         """Park the job if it has delivered another value under this ID. A new field with a default is no change."""
         execution, call = self._execution, self._call
         known = execution.replay.required.get(call_id(call))
-        if self._event is None or known is None or known.value_hash == call.value_hash:
+        if self._message is None or known is None or known.value_hash == call.value_hash:
             return
-        has_value = yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)
+        has_value = yield from messages.has_value(execution.ctx, self._target, self._message, self._value_type)
         is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
         if not has_value and not is_gone:
             raise reject_changed_value(execution, call)

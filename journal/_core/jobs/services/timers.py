@@ -69,7 +69,7 @@ def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, 
     """Return the first source of a job's `wait_all` that is not ready, and the values that the job has used."""
     sources = topics.in_checking_order(topics.read_sources(reader, job))
     history = History(job)
-    if topics.event_names(sources):
+    if topics.message_names(sources):
         history.read(reader)
     for start in range(0, len(sources), PAGE_RECORDS):
         page = sources[start : start + PAGE_RECORDS]
