@@ -180,12 +180,12 @@ def _corrected_snapshot(reader: Reader, compaction: CompactionRecord) -> Snapsho
     if snapshot_row is None or stream_row is None:
         return None
     snapshot = decode_row(snapshot_row, SnapshotRow)
-    if snapshot.epoch != compaction.epoch or snapshot.position <= compaction.floor:
+    if snapshot.epoch != compaction.epoch or snapshot.position <= compaction.last_dropped:
         return None
     later_count = int.from_bytes(stream_row.value) - snapshot.sequence
     position = reader.last_operation(stream, stream_row.position, skip=later_count)
     # Below the floor, retention may have deleted events, so counting them does not give a position.
-    if compaction.floor <= position < snapshot.position:
+    if compaction.last_dropped <= position < snapshot.position:
         return replace(snapshot, position=position)
     return None
 
