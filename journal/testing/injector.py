@@ -108,7 +108,7 @@ class CrashInjector:
         if event == "effect_unresolved":
             cause = WITHIN_GRACE if fields["reason"] == "too-early" else f"{fields['reason']}, {fields['error']}"
             self._trace.unresolved.append((fields["key"], cause))
-        if event in ("recovery_stopped", "recovery_settled") and fields["passed"]:
+        if event in ("recovery_stopped", "recovery_settled") and fields["failed_permanently"]:
             self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > fields["cursor"]}
         if event == "recovery_stopped":
             self._stops[fields["key"]] = (fields["position"], fields["reason"])

@@ -82,12 +82,13 @@ def test_invalid_clock_writes_nothing(j: Journal, clock: Clock, time: Any) -> No
 
 
 def test_settled_is_frozen_and_survives_pickling() -> None:
-    settled = pickle.loads(pickle.dumps(Settled(3, ran=1, passed=2)))
+    settled = pickle.loads(pickle.dumps(Settled(3, ran=1, failed_permanently=2)))
 
     assert (
-        repr(settled) == "Settled(3, stopped=None, ran=1, reused=0, reconciled=0, uncertain=0, passed=2, stream=None)"
+        repr(settled)
+        == "Settled(3, stopped=None, ran=1, reused=0, reconciled=0, uncertain=0, failed_permanently=2, stream=None)"
     )
-    assert (Settled(3).ran, Settled(3).passed) == (0, 0)
+    assert (Settled(3).ran, Settled(3).failed_permanently) == (0, 0)
     with pytest.raises(AttributeError):
         settled.ran = 2
 

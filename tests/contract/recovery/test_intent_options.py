@@ -83,8 +83,8 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
     shop.options = {"idempotent": not idempotent}
     second = open_journal().recover(intents=intents, concurrency=concurrency)
 
-    assert (first, first.ran, first.passed) == (last, 2, 1)
-    assert (second, second.reused, second.passed) == (last, 2, 1)
+    assert (first, first.ran, first.failed_permanently) == (last, 2, 1)
+    assert (second, second.reused, second.failed_permanently) == (last, 2, 1)
     assert (sorted(shop.attempts), shop.shipped) == (["bad", "good"], ["good"])
 
 

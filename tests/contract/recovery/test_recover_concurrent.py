@@ -43,7 +43,7 @@ def effect(key: Key, run: Any = None, reconcile: Any = None, **options: Any) -> 
 
 
 def counts(settled: Settled) -> tuple[int, int, int, int, int]:
-    return (settled.ran, settled.reused, settled.reconciled, settled.uncertain, settled.passed)
+    return (settled.ran, settled.reused, settled.reconciled, settled.uncertain, settled.failed_permanently)
 
 
 def stop_of(settled: Settled) -> tuple[int, int, Any, str]:

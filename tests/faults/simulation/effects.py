@@ -177,7 +177,7 @@ class Recovery:
         return j.recover(self._after, intents=self._intents, progress=lambda *_: self._sim.may_raise(), **self.options)
 
     def check(self, settled: Settled) -> None:
-        """Check that everything through the cursor settled or was passed, and that a stop is at the next operation."""
+        """Check that all effects through the cursor are done, and that a stop is at the next event."""
         sim = self._sim
         after = max((row.position for row in sim.audit.through(self._after)), default=0)  # A restore may have lost it.
         sim.check(settled >= after, "cursor went back", settled)

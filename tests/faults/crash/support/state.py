@@ -30,7 +30,7 @@ class RecoveryResult(msgspec.Struct, frozen=True):
     reused: int
     reconciled: int
     uncertain: int
-    passed: int
+    failed_permanently: int
 
 
 class State(msgspec.Struct, frozen=True):
@@ -66,7 +66,7 @@ def recover(
             reused=settled.reused,
             reconciled=settled.reconciled,
             uncertain=settled.uncertain,
-            passed=settled.passed,
+            failed_permanently=settled.failed_permanently,
         )
         return recovery, read_state(j, workspace)
 
@@ -218,6 +218,6 @@ def count(recovery: RecoveryResult) -> Counter[str]:
         reused=recovery.reused,
         reconciled=recovery.reconciled,
         uncertain=recovery.uncertain,
-        passed=recovery.passed,
+        failed_permanently=recovery.failed_permanently,
     )
     return +counts
