@@ -11,4 +11,4 @@ def test_parts_that_expect_different_versions_of_a_row_conflict_whichever_is_cur
 
 
 def test_combined_intent_still_conflicts_after_a_restore() -> None:
-    assert combine([Write(), Write(incarnation="a"), Write()]).incarnation == "a"
+    assert combine([Write(), Write(restore_id="a"), Write()]).restore_id == "a"

@@ -86,7 +86,7 @@ class Merger:
         whole.records += write.records
         whole.rows += write.rows
         whole.basis.update(write.basis or ())
-        whole.incarnation = whole.incarnation or write.incarnation
+        whole.restore_id = whole.restore_id or write.restore_id
 
     def distribute(self) -> None:
         """Set the results of the parts. A part that had no share in a rejection gets none, and can be tried again."""

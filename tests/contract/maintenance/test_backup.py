@@ -85,7 +85,7 @@ def test_only_backup_is_marked_restored(j: Journal, open_journal: Open, destinat
 
     assert info is not None
     assert (info.head, info.at, info.confirmed_at) == (1, START, None)
-    assert len(info.incarnation) == 32
+    assert len(info.restore_id) == 32
     assert j.restored() is None
 
 
@@ -157,7 +157,7 @@ def test_maintenance_methods_raise_after_close(j: Journal, destination: Path) ->
 # Restore
 
 
-def test_each_restore_gets_new_incarnation(j: Journal, open_journal: Open, tmp_path: Path) -> None:
+def test_each_restore_gets_a_new_id(j: Journal, open_journal: Open, tmp_path: Path) -> None:
     append(j, "a")
     j.backup(tmp_path / "backup")
 
@@ -166,7 +166,7 @@ def test_each_restore_gets_new_incarnation(j: Journal, open_journal: Open, tmp_p
     info = [open_journal(tmp_path / name).restored() for name in ("backup", "one", "two")]
     assert heads == [1, 1]
     assert all(isinstance(head, Cursor) for head in heads)
-    assert len({one.incarnation for one in info if one is not None}) == 3
+    assert len({one.restore_id for one in info if one is not None}) == 3
     assert [one.at for one in info if one is not None] == [START, 7, 7]
 
 

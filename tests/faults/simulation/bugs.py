@@ -74,7 +74,7 @@ def _find_nothing(*_: Any) -> Any:
 
 
 def _without_suspicion(real: Any, *arguments: Any) -> Any:
-    return lost.Review(real(*arguments).incarnation)
+    return lost.Review(real(*arguments).restore_id)
 
 
 def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:

@@ -199,7 +199,7 @@ def combine(writes: Iterable[Write]) -> Write:
     rows: list[tuple[bytes, bytes | None]] = []
     basis: Basis = set()
     superseded = set()
-    space_class, incarnation, restored_at = SpaceClass.NEW_WORK, "", None
+    space_class, restore_id, restored_at = SpaceClass.NEW_WORK, "", None
     for write in writes:
         previous = getattr(write.records[0], "previous", 0) if write.records else 0
         if previous > 0 and previous in superseded:
@@ -212,11 +212,11 @@ def combine(writes: Iterable[Write]) -> Write:
         rows += write.rows
         basis.update(write.basis or ())
         space_class = max(space_class, write.space_class)
-        incarnation = incarnation or write.incarnation
+        restore_id = restore_id or write.restore_id
         if write.restored_at is not None:
             restored_at = write.restored_at
     return Write(
-        guards, records, rows, space_class, incarnation=incarnation, restored_at=restored_at, basis=basis or None
+        guards, records, rows, space_class, restore_id=restore_id, restored_at=restored_at, basis=basis or None
     )
 
 
