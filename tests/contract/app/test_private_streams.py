@@ -132,7 +132,7 @@ def test_recover_passes_trailing_jobs_but_no_unsettled_event(app: App) -> None:
     handler, j = app.handler(welcome), app.journal
     handler.submit("Ann", id="1")
     first, _ = j.append_all("ann", [("1", 1), ("2", 2)])
-    last_job = handler.submit("Bob", id="2").info().operation_position
+    last_job = handler.submit("Bob", id="2").info().event_position
     assert j.recover(intents=lambda _: []) == last_job
     assert j.recover(intents=lambda _: [], limit=1) == first.position
     assert j.recover(intents=lambda _: [Intent("mail", lambda: 1 / 0)]) < first.position

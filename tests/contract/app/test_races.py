@@ -143,7 +143,7 @@ def test_cursor_stays_before_a_job_whose_status_keeps_changing(app: App, monkeyp
     scan = store.scan
     monkeypatch.setattr(store, "scan", scan_after_change)
 
-    assert app.recover().cursor < job.info().operation_position
+    assert app.recover().cursor < job.info().event_position
 
 
 def test_tick_does_not_overlap_a_job_that_appears_just_before_its_commit(

@@ -515,7 +515,7 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
 def test_operation_is_kept_until_a_saved_cursor_passes_it(shop: Shop) -> None:
     orders, j = shop.handler(shop.charge), shop.app.journal
     j.save_cursor("other stream", 0, stream="other")
-    j.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().operation_position, stream="orders")
+    j.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().event_position, stream="orders")
     shop.recover(0, MONTH, 0)
     assert (shop.jobs(), shop.operations()) == ([], ["b", "c"])
     submit(orders, "b")
@@ -549,7 +549,7 @@ def test_operation_with_an_unsettled_low_level_effect_is_kept(shop: Shop) -> Non
 
 def test_stream_with_expired_jobs_can_be_inspected_and_erased(shop: Shop) -> None:
     orders, admin = shop.handler(shop.charge), Admin(shop.app.journal)
-    shop.app.journal.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().operation_position, stream="orders")
+    shop.app.journal.save_cursor("reader", submit(orders, "a", "b", "c")[0].info().event_position, stream="orders")
     shop.recover(0, DAY)
     shop.app.journal.delete_cursor("reader")
     shop.app.journal.save_cursor("handler:orders", 0, stream="orders")

@@ -118,12 +118,13 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
         running = handler_of(app, name="running", labels=lambda _: labels)(lambda _: compare())
 
         def compare() -> int:
-            names = "handler id status reason error result labels worker failures operation_position".split()  # noqa: SIM905 - shorter
+            names = "handler id status reason error result labels worker failures".split()  # noqa: SIM905 - shorter
             times = [f"round(extract(epoch FROM {name}))" for name in ("submitted_at", "updated_at", "due_at")]
-            columns = ", ".join([*names, "parent_handler", "parent_id", *times])
+            columns = ", ".join([*names, "operation_position", "parent_handler", "parent_id", *times])
             expected = [
                 (
                     *(getattr(job, name) for name in names),
+                    job.event_position,
                     *(job.parent or (None, None)),
                     *(at and at // 10**9 for at in (job.submitted_at, job.updated_at, job.due_at)),
                 )
