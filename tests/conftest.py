@@ -17,7 +17,7 @@ pytest_plugins = [
     "tests.support.races",
     "tests.support.mailer",
     "tests.support.incident",
-    "tests.support.migration",
+    "tests.support.locations",
 ]
 
 ROOT = Path(__file__).resolve().parent.parent

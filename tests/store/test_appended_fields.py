@@ -12,7 +12,8 @@ import pytest
 import journal
 from journal._runtime.handle import is_postgres_url
 from journal.admin import Admin
-from tests.support.migration import ROOT, OtherVersion
+from tests.conftest import ROOT
+from tests.support.interpreter import Interpreter
 from tests.support.postgres import sql
 
 pytestmark = pytest.mark.slow
@@ -58,7 +59,7 @@ app.close()
 
 
 @pytest.fixture(scope="module")
-def later_version(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OtherVersion]:
+def later_version(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Interpreter]:
     source = tmp_path_factory.mktemp("later")
     for package in ("journal", "recovery"):
         shutil.copytree(ROOT / package, source / package)
@@ -68,7 +69,7 @@ def later_version(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OtherVer
         if isinstance(node, ast.ClassDef) and "Stored" in map(ast.unparse, node.bases):
             node.body += ast.parse("appended: tuple[str, int] = ('a later field', 1)").body
     file.write_text(ast.unparse(module), "utf-8")
-    with contextlib.closing(OtherVersion(source)) as process:
+    with contextlib.closing(Interpreter(source)) as process:
         process.run(SHOP)
         yield process
 
@@ -80,7 +81,7 @@ def open_shop(location: str, charges: list[str], **options: Any) -> Any:
 
 
 def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
-    later_version: OtherVersion, new_journal_location: Callable[[], str], tmp_path: Path
+    later_version: Interpreter, new_journal_location: Callable[[], str], tmp_path: Path
 ) -> None:
     location = new_journal_location()
     later_version.run(f"location = {location!r}")

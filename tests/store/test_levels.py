@@ -13,7 +13,7 @@ from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate, move
 from journal._storage.lmdb import owners
 from journal.errors import JournalClosedError, UnsupportedFormatError
-from tests.support.migration import ROOT, OtherVersion
+from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect, sql
 from tests.support.threads import wait_until
 
@@ -45,7 +45,7 @@ def raise_level(location: str) -> None:
     if is_postgres_url(location):
         sql(location, "UPDATE header SET level = 1")
         return
-    with contextlib.closing(OtherVersion(ROOT)) as later:
+    with contextlib.closing(Interpreter()) as later:
         later.run(f"location = {location!r}{RAISE_LOCAL_LEVEL}")
 
 

@@ -1,10 +1,9 @@
-"""Processes that start cheaply, in this version of the library or in another."""
+"""Processes that start cheaply."""
 
 import os
 import signal
-from pathlib import Path
 
-from tests.support.migration import OtherVersion
+from tests.support.interpreter import Interpreter
 
 _SERVER = """
 import importlib.util, multiprocessing, runpy
@@ -23,16 +22,15 @@ def start(*arguments):
 
 
 class Forks:
-    """Loads a program once, with the library in `source`, and forks processes that call its `main`.
+    """Loads a program once, and forks processes that call its `main`.
 
     The program must not write to standard output.
     """
 
-    def __init__(self, source: Path, program: str) -> None:
-        self._server = OtherVersion(source)
+    def __init__(self, program: str) -> None:
+        self._server = Interpreter()
         self._server.run(_SERVER)
         self._server.run(f"main = runpy.run_path({program!r})['main']")
-        self._server.check_imports()
 
     def start(self, *arguments: object) -> int:
         """Start a process, and return its PID. The arguments must be literals."""

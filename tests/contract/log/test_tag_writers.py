@@ -12,7 +12,7 @@ import journal
 from journal import Journal, Refused
 from journal._core.log import append, checks
 from journal.errors import InvalidOperationError, JournalBusyError
-from tests.support.migration import ROOT, OtherVersion
+from tests.support.interpreter import Interpreter
 from tests.support.races import Races
 from tests.support.usernames import (
     AFTER_RENAME,
@@ -40,7 +40,7 @@ for_each_release = pytest.mark.parametrize("release", RELEASES)
 class Other:
     """A handle in another process, because a process can open a local journal only once."""
 
-    def __init__(self, process: OtherVersion, path: Any) -> None:
+    def __init__(self, process: Interpreter, path: Any) -> None:
         self._process = process
         self._location = str(path)
 
@@ -57,15 +57,15 @@ class Other:
 
 
 @pytest.fixture(scope="module")
-def process() -> Iterator[OtherVersion]:
-    with contextlib.closing(OtherVersion(ROOT)) as started:
+def process() -> Iterator[Interpreter]:
+    with contextlib.closing(Interpreter()) as started:
         started.run("from tests.support.usernames import *")
         started.run("import contextlib; stack = contextlib.ExitStack()")
         yield started
 
 
 @pytest.fixture
-def other(process: OtherVersion, path: Any) -> Iterator[Other]:
+def other(process: Interpreter, path: Any) -> Iterator[Other]:
     yield Other(process, path)
     process.run("stack.close()")
 

@@ -13,7 +13,6 @@ import journal
 from journal import Intent
 from tests.faults.crash import sleeper
 from tests.support.forks import Forks
-from tests.support.migration import ROOT
 from tests.support.platforms import needs_fork
 from tests.support.stubs import Stub, unused
 from tests.support.threads import wait_until
@@ -23,7 +22,7 @@ pytestmark = needs_fork
 
 @pytest.fixture(scope="module")
 def sleepers() -> Iterator[Forks]:
-    with contextlib.closing(Forks(ROOT, sleeper.__file__)) as forks:
+    with contextlib.closing(Forks(sleeper.__file__)) as forks:
         yield forks
 
 

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
+from tests.conftest import ROOT
 from tests.faults.deployments.campaign import Outcome
 from tests.faults.deployments.changes import HURRIED, SAFE
-from tests.support.migration import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
 

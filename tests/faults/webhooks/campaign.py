@@ -18,7 +18,6 @@ from tests.faults.webhooks import service
 from tests.faults.webhooks.service import CURSOR, POLL_SECONDS, PROCESSES, Webhook, read_ledger, requests_of
 from tests.support.forks import Forks
 from tests.support.lines import read_lines
-from tests.support.migration import ROOT
 from tests.support.postgres import Cluster, sql
 
 KILLS = ("before-request", "after-request", "random", "after-append", "after-acknowledgement", "random")
@@ -169,7 +168,7 @@ def run(
     """Run a campaign, check it, and return its counts."""
     rng = random.Random(seed)
     batches = iter(split(webhooks, kills + 1 if fail_over else kills))
-    with contextlib.closing(Forks(ROOT, service.__file__)) as forks:
+    with contextlib.closing(Forks(service.__file__)) as forks:
         campaign = Campaign(directory, location, forks)
         for number in range(kills):
             if fail_over and number == kills // 2:

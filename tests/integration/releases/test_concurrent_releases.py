@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal._runtime import type_check
-from tests.support.migration import ROOT, OtherVersion
+from tests.support.interpreter import Interpreter
 from tests.support.models import struct
 from tests.support.postgres import connect
 from tests.support.races import Races
@@ -25,7 +25,7 @@ def test_unused_type_is_refused_only_while_another_writer_is_open(new_journal_lo
     with journal.open(location, events=Sold | Other) as j:
         j.append("others", Other(), op_id="1")
 
-    with contextlib.closing(OtherVersion(ROOT)) as process:
+    with contextlib.closing(Interpreter()) as process:
         process.run(f"j = journal.open({location!r})")
         with pytest.raises(TypeError, match="loses 'discount'"):
             journal.open(location, events=Renamed | Other)
@@ -51,7 +51,7 @@ class Sold(msgspec.Struct, tag="sold"):
 """
 
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(8) as pool:
-        processes = [stack.enter_context(contextlib.closing(OtherVersion(ROOT))) for _ in range(8)]
+        processes = [stack.enter_context(contextlib.closing(Interpreter())) for _ in range(8)]
         for process in processes:
             process.run(release)
         starts = [pool.submit(process.run, f"j = journal.open({location!r}, events=Sold)") for process in processes]
