@@ -1,7 +1,7 @@
 """Chooses another worker for a job that this worker's code cannot read or replay, as during a deployment.
 
-A worker *hands over* a job by releasing it with an assignee. It adds a *try* to the job's `required_declarations`,
-which otherwise only parked jobs use. No worker is chosen twice for one problem, so the job cannot move forever.
+A worker *hands over* a job by releasing it with an assignee. It adds a *try* to the job's `handover_tries`.
+No worker is chosen twice for one problem, so the job cannot move forever.
 The tries are forgotten once an execution ends in any other way.
 """
 
@@ -41,7 +41,7 @@ class Peers:
 
     def __init__(self, job: JobRecord, workers: Mapping[int, WorkerRow], required: Collection[str]) -> None:
         self._job = job
-        self._tries = job.required_declarations
+        self._tries = job.handover_tries
         newest_first = sorted(workers.items(), key=lambda item: -item[1].opened_after)
         self._workers = {
             number: worker
@@ -108,7 +108,7 @@ class Peers:
 
 def is_trying_message(job: JobRecord) -> bool:
     """Return whether a job was claimed only because another worker could not read one of its messages."""
-    tries = job.required_declarations
+    tries = job.handover_tries
     return bool(job.assignee and tries) and tries[-1].startswith(_MESSAGE)
 
 

@@ -94,9 +94,9 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
         if job.owner:
             fields["claim"] = claim_position(row)
         return _append(row, replace(job, at=at, previous=row.position, place=MOVES[event][job.place], **fields))
-    is_handed_over = bool(job.required_declarations) and job.status in ("pending", "waiting")
+    is_handed_over = bool(job.handover_tries) and job.status in ("pending", "waiting")
     if is_handed_over and event not in ("park", "cancel"):  # It may have to wait for a limit before its claim.
-        fields = {"assignee": job.assignee, "required_declarations": job.required_declarations} | fields
+        fields = {"assignee": job.assignee, "required_declarations": job.handover_tries} | fields
     is_behind = fields.pop("is_behind", job.place == "behind")
     job = replace(job, at=at, previous=row.position, status=TRANSITIONS[event][job.status], **_STATUS_FIELDS | fields)
     place = _place_of(job, is_behind=is_behind)

@@ -69,7 +69,7 @@ class Inbox(msgspec.Struct, eq=False):
     def note_call(self, call: CallRecord) -> None:
         """Take account of the latest record of a call."""
         if call.kind == "wait" and not call.sources:
-            self._taken_by[call.key] = call.answer[0] if call.answer else 0
+            self._taken_by[call.key] = call.message_position
 
     def next_value(self, name: str, is_in_time: IsInTime = lambda _: True) -> Row[MessageRecord] | None:
         """Return the first value of a name that no wait has taken or rejected, and that `is_in_time`."""
@@ -196,8 +196,8 @@ def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
         call = row.record
         inbox.note_call(call)
         if call.sources:
-            noticed.update(message_names(call.sources[index] for index in call.answer or ()))
-        elif call.kind == "wait" and call.answer:
+            noticed.update(message_names(call.ready_sources))
+        elif call.message_position:
             noticed.discard(call.name)
     taken = inbox.used()
     rows = inbox.load(reader, [key for key, position in queued.items() if position not in taken])

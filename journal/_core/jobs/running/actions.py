@@ -17,6 +17,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import check_path, describe_call, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
+from journal._format import answers
 from journal._format.records import CallKind, MessageRecord
 from journal._store import Decision, Reader, Write, digest
 from journal._support.marks import mark_misuse
@@ -61,8 +62,8 @@ class RecordedAction:
         known = execution.history.record_of(call)
         if known is not None and known.seen_outcome:
             raise mark_misuse(JobNotFoundError(self._target.handler, self._target.op_id, known.error))
-        if known is not None and known.answer:
-            return bool(known.answer[0])
+        if known is not None and known.returned_flag is not None:
+            return known.returned_flag
         if execution.is_dry:
             return True
         execution.replay.give_way(self._open_call)
@@ -72,8 +73,8 @@ class RecordedAction:
             execution.recorder.pin(call, "failed", error.reason, 0)
             raise
         known = execution.history.record_of(call)
-        if known is None or not known.answer:
-            yield from execution.recorder.record(call, answer=(int(answer),))
+        if known is None or not known.has_answer:
+            yield from execution.recorder.record(call, answer=answers.flag(answer))
         return answer
 
     def commit(self, decide: Decide) -> Steps[bool]:
@@ -85,8 +86,9 @@ class RecordedAction:
                 raise _Refused
             return write
 
+        update = Update(self._call, {"answer": answers.flag(True)})
         try:
-            yield from self._execution.recorder.record_all([Update(self._call, {"answer": (1,)})], extra=Decision(act))
+            yield from self._execution.recorder.record_all([update], extra=Decision(act))
         except _Refused:
             return False
         except JobNotFoundError as error:
@@ -122,6 +124,6 @@ class RecordedAction:
         if self._message is None or known is None or known.value_hash == call.value_hash:
             return
         has_value = yield from messages.has_value(execution.ctx, self._target, self._message, self._value_type)
-        is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
+        is_gone = has_value is None and known.has_answer  # Its job has finished, and accepts no other value.
         if not has_value and not is_gone:
             raise reject_changed_value(execution, call)

@@ -81,7 +81,7 @@ class Recorder:
         at, writes = self.app.ctx.now(), []
         for update in updates:
             row = self.calls.get(call_id(update.call)) or Row(b"", 0, update.call)
-            keeps_answer = row.record.answer is not None and "answer" not in update.fields
+            keeps_answer = row.record.has_answer and "answer" not in update.fields
             fields = {
                 "first": first_position(row),
                 "answer_position": answer_position(row) if keeps_answer else 0,
