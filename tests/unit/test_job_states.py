@@ -2,12 +2,13 @@
 
 import ast
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import journal
-from journal._core.jobs.model.states import supersede
-from journal._format.records import JobRecord
+from journal._core.jobs.model.states import change, supersede
+from journal._format.records import Divergence, JobRecord
 from journal._store import Row
 
 
@@ -16,6 +17,27 @@ def test_job_cannot_be_changed_without_an_event() -> None:
 
     with pytest.raises(TypeError, match="only by an event"):
         supersede(row, 1, status="completed")
+
+
+@pytest.mark.parametrize(
+    "status, event, fields, problem",
+    [
+        ("pending", "claim", {}, "running without an owner"),
+        ("running", "wait", {"owner": 1}, "waiting with an owner"),
+        ("running", "cancel", {"counts": (b"mail",)}, "cancelled without an owner, but with slots"),
+        ("running", "release", {"is_isolated": True}, "pending without an owner, but with slots"),
+        ("running", "park", {"is_sleeper": True}, "parked with `is_sleeper`"),
+        ("running", "wait", {"divergence": Divergence("effect", b"key")}, "waiting with a hold or a divergence"),
+        ("pending", "erase", {"result": b""}, "pending with a result"),
+    ],
+)
+def test_change_that_contradicts_the_status_raises(
+    status: Any, event: Any, fields: dict[str, Any], problem: str
+) -> None:
+    row = Row(b"", 2, JobRecord("ship", "orders", 1, "7", 1, submitted_at=0, at=0, status=status))
+
+    with pytest.raises(AssertionError, match=f"job '7' of handler 'ship' would be {problem}"):
+        change(row, event, 1, **fields)
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 """The job state machine, and the writes that apply it.
 
 A job has a *status*, which users see, and a `Place` in the queue. Every change is listed in `TRANSITIONS` or `MOVES`,
-and `change` writes its record.
+and `change` writes its record. `_broken_invariant` lists the fields that each status requires or forbids.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
     if event in MOVES:
         if job.owner:
             fields["claim"] = claim_position(row)
-        return _append(row, replace(job, at=at, previous=row.position, place=MOVES[event][job.place], **fields))
+        return _append_job(row, replace(job, at=at, previous=row.position, place=MOVES[event][job.place], **fields))
     is_handed_over = bool(job.handover_tries) and job.status in ("pending", "waiting")
     if is_handed_over and event not in ("park", "cancel"):  # It may have to wait for a limit before its claim.
         fields = {"assignee": job.assignee, "required_declarations": job.handover_tries} | fields
@@ -101,9 +101,37 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
     job = replace(job, at=at, previous=row.position, status=TRANSITIONS[event][job.status], **_STATUS_FIELDS | fields)
     place = _place_of(job, is_behind=is_behind)
     if place != "ready":
-        return _append(row, replace(job, place=place, ready_at=0, ready_after=0))
+        return _append_job(row, replace(job, place=place, ready_at=0, ready_after=0))
     ready_after = job.ready_after or row.position or job.event_position
-    return _append(row, replace(job, place=place, ready_at=job.ready_at or at, ready_after=ready_after))
+    return _append_job(row, replace(job, place=place, ready_at=job.ready_at or at, ready_after=ready_after))
+
+
+def _append_job(row: Row[JobRecord], job: JobRecord) -> Write:
+    if problem := _broken_invariant(job):
+        raise AssertionError(f"job {job.op_id!r} of handler {job.handler!r} would be {job.status} {problem}")
+    return _append(row, job)
+
+
+def _broken_invariant(job: JobRecord) -> str | None:
+    """Return how a job's fields contradict its status, or `None` if they do not.
+
+    The index rows are derived from these fields, so such a record could strand the job or block others.
+    """
+    if job.status == "running" and not job.owner:
+        return "without an owner"
+    if job.owner and job.status not in ("running", "cancelled"):  # A cancelled job's execution has yet to end.
+        return "with an owner"
+    holds_room = job.counts or job.is_isolated
+    if holds_room and not job.owner:  # Only the end of an execution frees them.
+        return "without an owner, but with slots of limits or `is_isolated`"
+    if job.is_sleeper and job.status != "waiting":  # A worker claims it as soon as it is due.
+        return "with `is_sleeper`"
+    has_diverged = job.hold is not None or job.divergence is not None
+    if has_diverged and job.status != "parked":
+        return "with a hold or a divergence"
+    if job.result is not None and job.status not in FINISHED:
+        return "with a result"
+    return None
 
 
 def claim_position(row: Row[JobRecord]) -> int:
