@@ -1,6 +1,7 @@
 """Work that a release has started continues after an upgrade. README.md describes the fixtures."""
 
 import json
+import re
 import shutil
 from collections import Counter
 from pathlib import Path
@@ -8,13 +9,16 @@ from typing import Any
 
 import pytest
 
+import journal
+from journal.admin import Admin
 from tests.integration.releases.edits import EDITS, RENAMES
-from tests.support import cli
+from tests.support import cli, models
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
 
 CHECKSUMS = {
     "v1.0": "e0e53ff394de2c68e1e9083650bf22b2aa3c639d8c47d0b42a6670b516097784",
     "v1.0.0rc2": "54ec15e44dace794bb666029f415b1a18c632cacef836467426a2cdd14df3dd7",
+    "v1.0.0rc2-restore": "394c7f29f6be45e6ae15ffbd881d8e5e0c0cbef9ccb06bf6bbf07e940d31722c",
 }
 
 FIXTURES = [
@@ -27,6 +31,27 @@ FIXTURES = [
     for store in STORES
     for directory in sorted((RELEASES / release / store).glob("*/"))
 ]
+
+LOG_NAMES = ("json.log", "console.log", "key-value.log", "logfmt.log", "plain.log")
+"""The logs of the fixture `backed_up`, which have the same lines in each format."""
+
+
+@pytest.fixture(params=[pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def backed_up(request: pytest.FixtureRequest) -> Fixture:
+    return Fixture("v1.0.0rc2-restore", "backed_up", request.param)
+
+
+def new_location(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> str:
+    return str(work / "data") if fixture.store == "lmdb" else str(request.getfixturevalue("postgres_url"))
+
+
+def unpack_logs(fixture: Fixture, work: Path) -> list[Path]:
+    """Put the logs where the program appends to them."""
+    (work / "kept").mkdir()
+    logs = [work / "kept" / name for name in LOG_NAMES]
+    for log in logs:
+        log.write_bytes(fixture.read(log.name))
+    return logs
 
 
 def edited_program(release: str, directory: Path) -> Path:
@@ -56,7 +81,7 @@ def run_command(*arguments: str) -> None:
 def test_journal_finishes_as_it_does_without_an_upgrade(
     fixture: Fixture, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    location = str(tmp_path / "data") if fixture.store == "lmdb" else request.getfixturevalue("postgres_url")
+    location = new_location(fixture, tmp_path, request)
     fixture.load(location, tmp_path)
 
     run_command("store", "verify", location)
@@ -77,6 +102,68 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     for part, content in fixture.report().items():
         assert report[part] == content
     run_command("store", "verify", location)
+
+
+@pytest.mark.parametrize("log_name", LOG_NAMES)
+def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
+    backed_up: Fixture, log_name: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = new_location(backed_up, tmp_path, request)
+    log, backup, provider = tmp_path / "old.log", tmp_path / "backup", tmp_path / "provider.jsonl"
+    log.write_bytes(backed_up.read(log_name))
+    provider.write_bytes(backed_up.read("provider.jsonl"))
+    backup.mkdir()
+    (backup / "data.mdb").write_bytes(backed_up.read("backup.mdb"))
+
+    run_command("store", "restore", str(backup), location)
+    *losses, summary = cli.run_json("store", "confirm-restored", location, "--logs", log, "--dry-run")
+    assert summary["totals"] == {"effect": 4, "event": 1, "job": 1, "message": 1}
+    (message,) = [loss for loss in losses if loss["lost"] == "message"]
+    with journal.open(location, readonly=True) as j:
+        recipient = Admin(j).job("order", "bob").job
+    assert message["event_position"] == str(recipient.event_position)
+
+    # Only the logged effects are then looked up, so one that was missed in the logs would run again.
+    run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
+    run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
+
+    assert requests_in(provider.read_bytes()) == requests_in(backed_up.read("provider-finished.jsonl"))
+
+
+def test_logs_of_a_release_pass_the_audit_before_and_after_this_version_adds_lines(
+    backed_up: Fixture, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = new_location(backed_up, tmp_path, request)
+    backed_up.load(location, tmp_path)
+    logs = unpack_logs(backed_up, tmp_path)
+
+    for log in logs:
+        run_command("audit", "logs", location, str(log), "--complete")
+    run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
+    for log in logs:
+        run_command("audit", "logs", location, str(log), "--complete")
+
+
+def test_audit_compares_a_field_that_a_release_logged_under_another_name(
+    backed_up: Fixture, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = new_location(backed_up, tmp_path, request)
+    backed_up.load(location, tmp_path)
+
+    for log in unpack_logs(backed_up, tmp_path):
+        log.write_text(re.sub(r"(operation_position.*?)\d{16}", r"\g<1>7", log.read_text(), count=1))
+        finding, _summary = cli.run_json("audit", "logs", location, log)
+        assert re.match(r"the log has event_position '?7'?, but the journal has", finding["problem"])
+
+
+def test_types_that_a_release_recorded_after_a_restore_are_still_compared(
+    backed_up: Fixture, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = new_location(backed_up, tmp_path, request)
+    backed_up.load(location, tmp_path)
+
+    with pytest.raises(TypeError, match="loses 'recipient' and gains 'address'"):
+        journal.open(location, events=models.dataclass("Letter", address=(str, "")))
 
 
 def test_fixtures_are_unchanged() -> None:

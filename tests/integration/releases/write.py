@@ -21,6 +21,8 @@ def write(fixture: Fixture, server: str, work: Path) -> None:
     (work / "provider.jsonl").touch()
     run_program(program, "start", fixture.name, location, work)
     fixture.write("provider.jsonl", (work / "provider.jsonl").read_bytes())
+    for file in work.glob("kept/*"):
+        fixture.write(file.name, file.read_bytes())
     if fixture.name == "backup":
         fixture.write("data.mdb", (work / "backup" / "data.mdb").read_bytes())
         shutil.rmtree(work / "backup")
