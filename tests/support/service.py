@@ -1,10 +1,12 @@
 """A service that tests deploy again and again on one journal."""
 
+from collections.abc import Callable
 from typing import Any
 
-from journal import App
+from journal import App, Handler
 from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
+from journal.values import EffectRecord
 from tests.support.stubs import RecordingLogger
 
 BY: Any = {"actor": "ann", "reason": "ticket 7"}
@@ -74,10 +76,36 @@ class Site:
         return Admin(self.app.journal)
 
 
+def add_handler(app: App, name: str, function: Callable[[Any], Any], **options: Any) -> Handler[Any, Any, Any]:
+    """Declare a lambda as a handler. With `app.handler`, mypy could not infer the type of its input."""
+    handler: Handler[Any, Any, Any] = app.handler(name=name, **options)(function)
+    return handler
+
+
 def status(job: Any) -> tuple[str, str | None]:
     """Return a job's status and its reason."""
     info = job.info()
     return info.status, info.reason
+
+
+def error_of(job: Any) -> str:
+    """Return the error of a job that must have one."""
+    error: str | None = job.info().error
+    assert error is not None
+    return error
+
+
+def record_of(app: App, key: Any) -> EffectRecord:
+    """Return the latest record of an effect that must have one."""
+    record = app.journal.record(key)
+    assert record is not None
+    return record
+
+
+def retire_owner(app: App, *, by: App) -> None:
+    """Retire the owner of a release on PostgreSQL, as `journal store owners retire` does."""
+    store: Any = by.journal._store
+    store.retire_owner(app.journal._store.owner)
 
 
 COMPLETED = ("completed", None)

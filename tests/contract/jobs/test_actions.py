@@ -10,7 +10,7 @@ import pytest
 
 from journal import App
 from journal.errors import JobNotFoundError
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, add_handler, error_of, status
 from tests.support.stubs import Stub
 
 
@@ -92,7 +92,7 @@ def test_caught_error_for_a_missing_job_is_replayed(site: Site, app: App) -> Non
 
 def test_uncaught_error_for_a_missing_job_is_retried(site: Site, app: App) -> None:
     account = inbox(site)
-    job = app.handler(name="work")(lambda _: account.job("a").deliver("pay", 5)).submit(1, id="w")
+    job = add_handler(app, "work", lambda _: account.job("a").deliver("pay", 5)).submit(1, id="w")
     site.recover()
     account.submit(1, id="a")
     site.run()
@@ -126,7 +126,7 @@ def test_accepted_change_delivers_only_the_new_value(site: Site, app: App) -> No
     site.recover()
     payments.insert(0, "new")
     site.run()
-    assert "the delivery to 'account/a/pay' with the ID 'old'" in job.info().error
+    assert "the delivery to 'account/a/pay' with the ID 'old'" in error_of(job)
     job.retry(accept_changes=True)
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["old", "new"])
@@ -170,7 +170,7 @@ def test_branches_may_deliver_in_another_order(site: Site, app: App) -> None:
 
 def test_retention_keeps_an_existing_job_that_a_handler_submits_again(site: Site) -> None:
     app = site.deploy(retention=5)
-    shared = app.handler(name="shared")(lambda number: number)
+    shared = add_handler(app, "shared", lambda number: number)
 
     @app.handler
     def work(number: int) -> Any:

@@ -25,6 +25,7 @@ from journal import (
 from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash
+from tests.support.service import add_handler, record_of
 
 TWICE = Retry(attempts=2)
 BY: dict[str, Any] = {"actor": "ann", "reason": "as advised"}
@@ -63,7 +64,7 @@ class Service:
         assert advice in str(parked.value)
 
     def resolve(self, outcome: Any) -> None:
-        record = self.app.journal.record(self.job.info().key)
+        record = record_of(self.app, self.job.info().key)
         Admin(self.app.journal).resolve(record.key, outcome, expected_position=record.position, **BY)
 
     def retry(self, **options: Any) -> None:
@@ -98,7 +99,7 @@ def test_uncertain_effect(service: Service, outcome: Any, sent: list[str]) -> No
             raise faults.pop()
         service.sent.append(to)
 
-    service.run(app.handler(name="work")(lambda _: mail("ann")))
+    service.run(add_handler(app, "work", lambda _: mail("ann")))
     service.advises("uncertain", "check the provider's records, then resolve it")
     service.resolve(outcome)
     service.completes(*sent)
@@ -116,7 +117,7 @@ def test_result_of_an_effect_cannot_be_stored(service: Service, remedy: str) -> 
 
         if has_lookup:
             mail.reconcile(lambda to: "message-1")
-        service.run(app.handler(name="work")(lambda _: mail("ann")))
+        service.run(add_handler(app, "work", lambda _: mail("ann")))
 
     release(has_lookup=False)
     service.advises("uncertain", "resolve it with a result")
@@ -201,7 +202,7 @@ def test_failing_call_has_new_arguments_each_time(service: Service) -> None:
             return next(tokens)
 
         token = app.step(new_token) if is_fixed else new_token
-        service.run(app.handler(name="work")(lambda _: mail(token())))
+        service.run(add_handler(app, "work", lambda _: mail(token())))
 
     release(is_fixed=False)
     service.advises("retries-exhausted", "make random values and times in a step")
@@ -271,10 +272,10 @@ def test_child_did_not_complete(service: Service, error: type[Exception]) -> Non
 
 def test_wait_timed_out(service: Service) -> None:
     app = service.app
-    service.run(app.handler(name="work")(lambda _: app.wait_for("go", timeout=60)))
+    service.run(add_handler(app, "work", lambda _: app.wait_for("go", timeout=60)))
     service.advises("error", "pass default=")
     app = service.release()
-    service.run(app.handler(name="work")(lambda _: app.wait_for("go", timeout=60, default=None)))
+    service.run(add_handler(app, "work", lambda _: app.wait_for("go", timeout=60, default=None)))
     service.retry()
     service.completes()
 
@@ -283,7 +284,7 @@ def test_result_of_an_effect_was_erased(service: Service) -> None:
     app, mail = service.app, service.mail(once_per=lambda to: to)
     mail("ann")
     Admin(app.journal).erase_effect(("mail", "ann"), **BY)
-    service.run(app.handler(name="work")(lambda _: mail("ann")))
+    service.run(add_handler(app, "work", lambda _: mail("ann")))
     service.advises("error", "call clear_effect() to let it run a second time")
     app.journal.clear_effect(("mail", "ann"), reason="as advised")
     service.retry()
@@ -292,10 +293,10 @@ def test_result_of_an_effect_was_erased(service: Service) -> None:
 
 def test_wait_has_a_new_name_each_time(service: Service) -> None:
     app, names = service.app, itertools.count()
-    service.run(app.handler(name="work")(lambda _: app.sleep(f"nap {next(names)}", 60)))
+    service.run(add_handler(app, "work", lambda _: app.sleep(f"nap {next(names)}", 60)))
     service.advises("error", "use a name without random values")
     app = service.release()
-    service.run(app.handler(name="work")(lambda _: app.sleep("nap", 60)))
+    service.run(add_handler(app, "work", lambda _: app.sleep("nap", 60)))
     service.retry()
     service.completes()
 
@@ -308,7 +309,7 @@ def test_result_cannot_be_stored(service: Service, kind: str) -> None:
         return results[-1]
 
     call = app.step(result) if kind == "step" else result
-    service.run(app.handler(name="work")(lambda _: call()))
+    service.run(add_handler(app, "work", lambda _: call()))
     service.advises("error", "use a JSON value")
     results.append("text")
     service.retry()
@@ -319,7 +320,7 @@ def test_effect_is_called_inside_a_step(service: Service) -> None:
     def release(*, is_fixed: bool) -> None:
         app, mail = service.release(), service.mail()
         notify = app.step(name="notify")(lambda: None if is_fixed else mail("ann"))
-        service.run(app.handler(name="work")(lambda _: [notify(), mail("ann")]))
+        service.run(add_handler(app, "work", lambda _: [notify(), mail("ann")]))
 
     release(is_fixed=False)
     service.advises("error", "make both calls in the handler")
@@ -437,7 +438,7 @@ def test_key_was_used_with_other_arguments(service: Service, kind: str) -> None:
         def mail(to: str, text: str) -> None:
             service.sent.append(text)
 
-        service.run(app.handler(name="work")(lambda _: [mail("ann", "hello"), mail("ann", "bye")]))
+        service.run(add_handler(app, "work", lambda _: [mail("ann", "hello"), mail("ann", "bye")]))
 
     release(lambda to: to)
     service.advises("conflict", "use another key")
@@ -456,7 +457,7 @@ def test_open_effect_has_another_guarantee(service: Service) -> None:
             if faults:
                 raise faults.pop()
 
-        return service.app.handler(name="work")(lambda _: mail())
+        return add_handler(service.app, "work", lambda _: mail())
 
     release(idempotent=True).submit(0, id="1")
     service.app.recover()
@@ -470,7 +471,7 @@ def test_open_effect_has_another_guarantee(service: Service) -> None:
 def test_once_per_returns_another_key(service: Service) -> None:
     def release(once_per: Any) -> None:
         app, mail = service.release(), service.mail(once_per=once_per)
-        service.run(app.handler(name="work")(lambda _: [mail("ann"), app.wait_for("go")]))
+        service.run(add_handler(app, "work", lambda _: [mail("ann"), app.wait_for("go")]))
 
     release(lambda to: to)
     release(lambda to: to.upper())
@@ -482,10 +483,10 @@ def test_once_per_returns_another_key(service: Service) -> None:
 
 
 def test_job_waits_for_itself(service: Service) -> None:
-    work: Any = service.app.handler(name="work")(lambda _: work.job("1").result())
+    work: Any = add_handler(service.app, "work", lambda _: work.job("1").result())
     service.run(work)
     service.advises("conflict", "remove that wait")
-    service.run(service.release().handler(name="work")(lambda _: None))
+    service.run(add_handler(service.release(), "work", lambda _: None))
     service.retry()
     service.completes()
 
@@ -514,7 +515,7 @@ def test_job_waits_for_a_later_job_of_its_group(service: Service) -> None:
 @pytest.mark.parametrize("option", ["labels", "priority", "ordered_by"])
 def test_function_of_the_operation_raises(service: Service, option: Any) -> None:
     def release(function: Any) -> None:
-        service.run(service.release().handler(name="work", **{option: function})(lambda _: None))
+        service.run(add_handler(service.release(), "work", lambda _: None, **{option: function}))
 
     release(lambda _: 1 / 0)
     service.advises("invalid-operation", "fix the cause and retry the job")
@@ -546,7 +547,7 @@ def test_operation_does_not_fit_its_type(service: Service) -> None:
 def test_effect_is_declared_differently(service: Service, change: Any) -> None:
     def release(**options: Any) -> None:
         app, mail = service.release(), service.mail(**options)
-        service.run(app.handler(name="work")(lambda _: [mail("ann"), app.wait_for("go")]))
+        service.run(add_handler(app, "work", lambda _: [mail("ann"), app.wait_for("go")]))
 
     release()
     release(**change)
@@ -565,7 +566,8 @@ def test_recorded_result_does_not_fit_its_type(service: Service, kind: str) -> N
             return 7
 
         count.__annotations__["return"] = annotation
-        call = {"effect": app.effect, "child": app.handler}.get(kind, app.step)(count)
+        decorators: dict[str, Any] = {"effect": app.effect, "child": app.handler}
+        call = decorators.get(kind, app.step)(count)
 
         @app.handler
         def work(_: int) -> None:
@@ -593,7 +595,7 @@ def test_result_from_an_operator_does_not_fit_its_type(service: Service) -> None
     def count() -> int:
         raise TimeoutError
 
-    service.run(service.app.handler(name="work")(lambda _: count()))
+    service.run(add_handler(service.app, "work", lambda _: count()))
     service.resolve(Accepted("seven"))
     fast_forward(service.app, service.clock)
     service.advises("code-changed", "resolve it again with a value of that type")
@@ -612,7 +614,7 @@ def test_sent_argument_does_not_fit_its_type(service: Service) -> None:
 
         pay.__annotations__["amount"] = annotation
         effect = app.effect(idempotent=True, match=[])(pay)
-        return app.handler(name="work")(lambda _: effect(amount))
+        return add_handler(app, "work", lambda _: effect(amount))
 
     release(int, 7).submit(0, id="1")
     service.app.recover()
@@ -625,7 +627,7 @@ def test_sent_argument_does_not_fit_its_type(service: Service) -> None:
 def test_calls_differ_only_in_an_excluded_argument(service: Service) -> None:
     def release(**options: Any) -> None:
         app, mail = service.release(), service.mail(exclude=["to"], **options)
-        service.run(app.handler(name="work")(lambda _: [mail("ann"), mail("bob")]))
+        service.run(add_handler(app, "work", lambda _: [mail("ann"), mail("bob")]))
 
     release()
     service.advises("code-changed", "declare it with match=[...]")
@@ -636,7 +638,7 @@ def test_calls_differ_only_in_an_excluded_argument(service: Service) -> None:
 def test_wait_has_lost_the_source_that_answered_it(service: Service) -> None:
     def release(*sources: str) -> None:
         app = service.release()
-        service.run(app.handler(name="work")(lambda _: [app.wait_any("answer", sources), app.wait_for("go")]))
+        service.run(add_handler(app, "work", lambda _: [app.wait_any("answer", sources), app.wait_for("go")]))
 
     release("yes", "no")
     service.job.deliver("yes")
@@ -696,7 +698,7 @@ def test_replay_takes_another_path(service: Service, remedy: str, advice: str, s
 def test_replay_passes_another_argument(service: Service, remedy: Any, advice: str, sent: list[str]) -> None:
     def release(text: str, **options: Any) -> None:
         app, mail = service.release(), service.mail(**options)
-        service.run(app.handler(name="work")(lambda _: [mail("ann", text), app.wait_for("go")]))
+        service.run(add_handler(app, "work", lambda _: [mail("ann", text), app.wait_for("go")]))
 
     release("!")
     release("?")
@@ -745,7 +747,7 @@ def test_replay_of_a_partial_loop_has_another_order(service: Service) -> None:
 def test_new_call_was_mistaken_for_a_recorded_one(service: Service, remedy: str) -> None:
     def release(*providers: str) -> None:
         app, mail = service.release(), service.mail()
-        service.run(app.handler(name="work")(lambda _: [*map(mail, providers), app.wait_for("go")]))
+        service.run(add_handler(app, "work", lambda _: [*map(mail, providers), app.wait_for("go")]))
 
     release("ann")
     release("bob", "ann")
@@ -766,7 +768,7 @@ def test_new_call_was_mistaken_for_a_recorded_one(service: Service, remedy: str)
 def test_replay_sends_another_value_to_a_job(service: Service, action: str, remedy: str) -> None:
     def release(value: int) -> None:
         app = service.release()
-        other = app.handler(name="other")(lambda _: app.wait_for("never"))
+        other = add_handler(app, "other", lambda _: app.wait_for("never"))
 
         @app.handler
         def work(_: int) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from journal import App, NotPerformed
 from journal._core.jobs.running import branches
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, error_of, status
 from tests.support.stubs import Stub
 
 pytestmark = pytest.mark.usefixtures("impatient")
@@ -85,7 +85,7 @@ def test_timeout_around_a_wait_parks_the_job(site: Site, app: App, limit: Any) -
     site.recover()
 
     assert (status(job), site.done) == (PARKED, [])
-    assert f"{limit.__name__} had an asyncio timeout running" in job.info().error
+    assert f"{limit.__name__} had an asyncio timeout running" in error_of(job)
 
 
 @pytest.mark.slow
@@ -139,7 +139,7 @@ def test_race_of_a_sleep_against_a_child_parks_the_job(site: Site, app: App, sle
     site.recover()
 
     assert status(job) == PARKED
-    assert "was in asyncio.sleep()" in job.info().error
+    assert "was in asyncio.sleep()" in error_of(job)
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_job_is_parked_instead_of_dropping_a_sleeping_task(
     site.recover()
 
     assert status(job) == PARKED
-    assert "remind_later was in asyncio.sleep()" in job.info().error
+    assert "remind_later was in asyncio.sleep()" in error_of(job)
 
 
 @pytest.mark.parametrize("remedy", ["timeout=", "app.sleep_async()", "cancel and await the task"])
@@ -194,7 +194,7 @@ def test_each_remedy_in_the_error_resumes_the_job(site: Site, app: App, remedy: 
 
     job = mistaken.submit(1, id="a")
     site.recover()
-    assert remedy in job.info().error
+    assert remedy in error_of(job)
     app = site.deploy()
 
     @app.handler
@@ -225,7 +225,7 @@ def test_each_remedy_in_the_error_resumes_the_job(site: Site, app: App, remedy: 
 @pytest.mark.parametrize("style", ["cancelled", "nested", "stopped"])
 def test_heartbeat_that_is_stopped_in_time_does_not_park_the_job(site: Site, app: App, style: str, waits: bool) -> None:
     charge = site.async_effect("charge")
-    tasks = []
+    tasks: list[asyncio.Task[None]] = []
 
     async def heartbeat(seconds: float) -> None:
         while tasks:  # noqa: ASYNC110 - a common way to write it
@@ -499,7 +499,7 @@ def test_replay_that_beats_a_timeout_does_not_go_on_as_confirmed(site: Site, app
 @pytest.mark.parametrize("ending", ["failed", "cancelled"])
 def test_sleeping_task_does_not_park_a_job_that_fails_or_is_cancelled(site: Site, app: App, ending: str) -> None:
     charge = site.async_effect("charge")
-    tasks = []
+    tasks: list[asyncio.Task[None]] = []
 
     async def heartbeat() -> None:
         await asyncio.sleep(3600)

@@ -654,7 +654,7 @@ def test_saga_undoes_what_it_did_while_a_timeout_waited_for_an_effect(site: Site
 
     @app.handler
     async def trip(order: int) -> None:
-        booked = []
+        booked: list[None] = []
 
         async def drive() -> None:
             await find_car()

@@ -1,6 +1,7 @@
 """Jobs that submit, wait for and cancel other jobs."""
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import make_dataclass
 from typing import Any
 
@@ -9,7 +10,7 @@ import pytest
 from journal import App, JobCancelledError, JobFailedError, Retry
 from journal._core.jobs.changes import cancelling
 from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, add_handler, error_of, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import wait_until
 
@@ -17,8 +18,8 @@ WAITING = ("waiting", "job")
 
 
 def test_parent_waits_for_its_child_without_a_slot(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda number: app.wait_for("go") * number)
-    parent = app.handler(name="parent")(lambda number: child.submit(number, id="c").result())
+    child = add_handler(app, "child", lambda number: app.wait_for("go") * number)
+    parent = add_handler(app, "parent", lambda number: child.submit(number, id="c").result())
     job = parent.submit(3, id="p")
     site.recover()
     assert (status(job), job.info().wait) == (WAITING, "child/c")
@@ -31,7 +32,7 @@ def test_parent_waits_for_its_child_without_a_slot(site: Site, app: App) -> None
 
 
 def test_async_parent_gathers_its_children(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda number: 2 * number)
+    child = add_handler(app, "child", lambda number: 2 * number)
 
     async def run(number: int) -> Any:
         return await (await child.submit_async(number, id=str(number))).result_async()
@@ -52,7 +53,7 @@ def test_async_parent_gathers_its_children(site: Site, app: App) -> None:
 
 @pytest.mark.parametrize("way", ["submit", "submit_all", "gather"])
 def test_replay_that_gives_an_id_to_another_item_is_parked(site: Site, app: App, way: str) -> None:
-    child = app.handler(name="child")(lambda item: site.done.append(item))
+    child = add_handler(app, "child", lambda item: site.done.append(item))
     items = ["b", "c"]
 
     @app.handler
@@ -76,7 +77,7 @@ def test_replay_that_gives_an_id_to_another_item_is_parked(site: Site, app: App,
 
 
 def test_accepted_change_of_a_value_keeps_the_first_child(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda token: site.done.append(token))
+    child = add_handler(app, "child", lambda token: site.done.append(token))
     tokens = Stub("first", "second")
 
     @app.handler
@@ -116,8 +117,8 @@ def test_new_field_with_a_default_does_not_park_a_job_that_submits_and_delivers(
 
 def test_parent_keeps_waiting_while_its_child_is_parked(site: Site, app: App) -> None:
     body = Stub(Boom(), "done")
-    child = app.handler(name="child", retry=Retry(attempts=1))(lambda _: body())
-    job = app.handler(name="parent")(lambda _: child.submit(1, id="c").result()).submit(1, id="p")
+    child = add_handler(app, "child", lambda _: body(), retry=Retry(attempts=1))
+    job = add_handler(app, "parent", lambda _: child.submit(1, id="c").result()).submit(1, id="p")
     site.run()
     assert status(job) == WAITING
     child.job("c").retry()
@@ -126,16 +127,16 @@ def test_parent_keeps_waiting_while_its_child_is_parked(site: Site, app: App) ->
 
 
 def test_cancelled_child_parks_a_parent_that_does_not_catch_the_error(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda _: app.wait_for("never"))
-    job = app.handler(name="parent")(lambda _: child.submit(1, id="c").result()).submit(1, id="p")
+    child = add_handler(app, "child", lambda _: app.wait_for("never"))
+    job = add_handler(app, "parent", lambda _: child.submit(1, id="c").result()).submit(1, id="p")
     site.recover()
     child.job("c").cancel("fraud")
     site.recover()
-    assert (status(job), "fraud" in job.info().error) == (("parked", "error"), True)
+    assert (status(job), "fraud" in error_of(job)) == (("parked", "error"), True)
 
 
 def test_child_that_finishes_just_before_the_suspension_wakes_its_parent(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda _: None)
+    child = add_handler(app, "child", lambda _: None)
 
     @app.handler
     def parent(_: int) -> str:
@@ -167,21 +168,21 @@ def test_wait_that_could_never_end_is_a_conflict(site: Site, app: App, target: s
 
 @pytest.mark.parametrize("mistake,text", [("timeout", "wait_any"), ("step", "inside an effect or step")])
 def test_misused_result_parks_at_once(site: Site, app: App, mistake: str, text: str) -> None:
-    child = app.handler(name="child")(lambda _: None)
+    child = add_handler(app, "child", lambda _: None)
     calls = {
         "timeout": lambda: child.submit(1, id="c").result(5),
         "step": app.step(name="run_child")(lambda: child.submit(1, id="c").result()),
     }
-    job = app.handler(name="parent")(lambda _: calls[mistake]()).submit(1, id="p")
+    job = add_handler(app, "parent", lambda _: calls[mistake]()).submit(1, id="p")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "error"), True)
+    assert (status(job), text in error_of(job)) == (("parked", "error"), True)
 
 
 def test_wait_for_a_job_that_does_not_exist_yet_is_retried(site: Site, app: App) -> None:
-    other = app.handler(name="other")(lambda number: number)
-    job = app.handler(name="work")(lambda _: other.job("o").result()).submit(1, id="a")
+    other = add_handler(app, "other", lambda number: number)
+    job = add_handler(app, "work", lambda _: other.job("o").result()).submit(1, id="a")
     site.recover()
-    assert job.info().error.startswith(JobNotFoundError.__name__)
+    assert error_of(job).startswith(JobNotFoundError.__name__)
     other.submit(7, id="o")
     site.run()
     assert job.result(0) == 7
@@ -206,8 +207,8 @@ def test_job_is_woken_if_the_job_that_it_waits_for_is_removed(site: Site, app: A
 
 @pytest.mark.parametrize("action", ["submit", "deliver", "cancel"])
 def test_cancelled_job_changes_no_other(site: Site, app: App, action: str) -> None:
-    other = app.handler(name="other")(lambda _: app.wait_for("go"))
-    actions = {
+    other = add_handler(app, "other", lambda _: app.wait_for("go"))
+    actions: dict[str, Callable[[], Any]] = {
         "submit": lambda: other.submit(1, id="new"),
         "deliver": lambda: other.job("old").deliver("go"),
         "cancel": other.job("old").cancel,
@@ -266,7 +267,7 @@ def test_worker_finishes_a_cancellation_whose_caller_died(
 
 @pytest.mark.parametrize("is_child", [True, False])
 def test_maintenance_keeps_a_job_that_an_unfinished_job_may_read(site: Site, app: App, is_child: bool) -> None:
-    child = app.handler(name="child")(lambda number: number)
+    child = add_handler(app, "child", lambda number: number)
     if not is_child:
         child.submit(7, id="c")
 
@@ -288,8 +289,8 @@ def test_maintenance_keeps_a_job_that_an_unfinished_job_may_read(site: Site, app
 
 
 def test_wait_all_for_one_job_ends_at_its_timeout(site: Site, app: App) -> None:
-    packing = app.handler(name="pack")(lambda _: None).submit(1, id="c", delay=3600)
-    job = app.handler(name="fulfil")(lambda _: app.wait_all("packed", [packing], timeout=60)).submit(1, id="a")
+    packing = add_handler(app, "pack", lambda _: None).submit(1, id="c", delay=3600)
+    job = add_handler(app, "fulfil", lambda _: app.wait_all("packed", [packing], timeout=60)).submit(1, id="a")
     site.recover()
     site.recover(after=60)
 
@@ -297,7 +298,7 @@ def test_wait_all_for_one_job_ends_at_its_timeout(site: Site, app: App) -> None:
 
 
 def test_ordered_job_waits_for_a_child_whose_group_is_unknown(site: Site, app: App) -> None:
-    work: Any = app.handler(name="work", ordered_by=lambda order: 1 // order)(lambda _: work.submit(0, id="c").result())
+    work: Any = add_handler(app, "work", lambda _: work.submit(0, id="c").result(), ordered_by=lambda order: 1 // order)
     job = work.submit(1, id="a")
     site.recover()
 
@@ -305,7 +306,7 @@ def test_ordered_job_waits_for_a_child_whose_group_is_unknown(site: Site, app: A
 
 
 def test_job_is_woken_once_if_two_of_its_sources_are_superseded_together(site: Site, app: App) -> None:
-    index = app.handler(name="index", ordered_by=lambda _: "a", debounce=60)(lambda _: None)
+    index = add_handler(app, "index", lambda _: None, ordered_by=lambda _: "a", debounce=60)
 
     @app.handler
     def publish(order: int) -> None:
@@ -321,8 +322,8 @@ def test_job_is_woken_once_if_two_of_its_sources_are_superseded_together(site: S
 
 
 def test_parent_may_submit_no_children(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda _: None)
-    job = app.handler(name="parent")(lambda _: len(child.submit_all([]))).submit(1, id="p")
+    child = add_handler(app, "child", lambda _: None)
+    job = add_handler(app, "parent", lambda _: len(child.submit_all([]))).submit(1, id="p")
     site.recover()
     assert job.result(0) == 0
 

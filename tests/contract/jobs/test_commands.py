@@ -26,7 +26,7 @@ from journal.errors import InvalidCompactionError, InvalidOperationError, Operat
 from journal.values import AlreadyCommitted
 from tests.support.postgres import sql
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, error_of, status
 
 STOCK = Reducer(lambda: 0, lambda total, change: total + change, int, prefix="stock")
 
@@ -154,7 +154,10 @@ def test_refusal_by_a_reducer_or_validate_is_replayed(site: Site, hook: str, is_
     def validate(amount: int, total: int) -> None:
         apply(total, amount)
 
-    options = {"apply": {"state": Reducer(int, apply, int)}, "validate": {"state": STOCK, "validate": validate}}
+    options: dict[str, Any] = {
+        "apply": {"state": Reducer(int, apply, int)},
+        "validate": {"state": STOCK, "validate": validate},
+    }
     app = site.deploy(**options[hook])
     job, seen = start(app, [(take, 2)], is_async=is_async)
     app.journal.append("stock", 10, op_id="delivery")
@@ -202,7 +205,7 @@ def test_other_exception_is_hidden_from_the_handler(site: Site, app: App) -> Non
     assert status(job) == ("waiting", "retry")
     site.run()
     assert (status(job), seen) == (("parked", "retries-exhausted"), [])
-    assert "journal.Refused" in job.info().error
+    assert "journal.Refused" in error_of(job)
 
     app.journal.execute(change, 2, key="delivery")
     job.retry()
@@ -214,8 +217,8 @@ def test_error_of_the_journal_has_no_advice_to_change_its_class(app: App) -> Non
     job, seen = start(app, [(append_text,)], retry=Retry(attempts=1))
 
     assert (status(job), seen) == (("parked", "retries-exhausted"), [])
-    assert "InvalidOperationError" in job.info().error
-    assert "journal.Refused" not in job.info().error
+    assert "InvalidOperationError" in error_of(job)
+    assert "journal.Refused" not in error_of(job)
 
 
 @pytest.mark.parametrize(
@@ -226,7 +229,7 @@ def test_call_that_cannot_be_replayed_parks_the_job(app: App, calls: Any, messag
     job, _ = start(app, calls)
 
     assert (status(job), stock(app)) == (("parked", "error"), [])
-    assert message in job.info().error
+    assert message in error_of(job)
 
 
 @pytest.mark.parametrize(
@@ -462,7 +465,7 @@ def test_refusal_whose_argument_would_change_parks_the_job(app: App, races: Race
     job, seen = start(app, [(change, 1)])
 
     assert (status(job), seen) == (("parked", "error"), [])
-    assert "args[1]" in job.info().error
+    assert "args[1]" in error_of(job)
 
 
 def test_text_of_an_error_does_not_make_it_a_refusal(app: App) -> None:

@@ -9,10 +9,11 @@ import pytest
 
 from journal import App, EffectFailedError, NotPerformed
 from journal._core.jobs.running import calls
+from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import Replay
 from journal._core.jobs.running.recording import Recorder
 from tests.support.races import Races
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub
 
 
@@ -56,7 +57,7 @@ def test_branches_may_leave_out_a_patch_and_an_effect_that_did_not_happen(site: 
 
 
 def test_branches_that_submit_the_same_child_create_one_job(site: Site, app: App) -> None:
-    pack = app.handler(name="pack")(lambda order: site.done.append(order))
+    pack = add_handler(app, "pack", lambda order: site.done.append(order))
 
     @app.handler
     async def fulfil(order: int) -> None:
@@ -102,7 +103,7 @@ def test_delayed_call_keeps_trying_while_another_branch_works(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mail = site.async_effect("mail", limit=app.limit("provider", rate=(1, 10)))
-    monkeypatch.setattr(calls, "block_delayed", refusals := Stub(calls.block_delayed))
+    monkeypatch.setattr(calls, "block_delayed", refusals := Stub(block_delayed))
 
     @app.step
     async def render() -> None:

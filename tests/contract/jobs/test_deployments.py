@@ -2,14 +2,15 @@
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 import pydantic
 import pytest
 
-from journal import App, EffectUnresolvedError, NotPerformed
-from tests.support.service import BY, COMPLETED, Site, status
+from journal import App, EffectUnresolvedError, Limit, NotPerformed
+from tests.support.service import BY, COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -39,11 +40,11 @@ def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, id
         app = site.deploy()
 
         @app.effect(idempotent=idempotent, once_per=once_per)
-        def charge(order: order_type) -> None:  # differs by release
+        def charge(order: order_type) -> None:  # type: ignore[valid-type]  # differs by release
             send(order)
 
         @app.handler
-        def fulfil(order: order_type) -> None:  # differs by release
+        def fulfil(order: order_type) -> None:  # type: ignore[valid-type]  # differs by release
             charge(order)
 
         job = fulfil.submit(Order("1"), id="a") if order_type is Order else fulfil.job("a")
@@ -57,13 +58,13 @@ def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, id
 def test_lookup_gets_the_default_of_a_new_parameter(site: Site, passed: Any) -> None:
     charge: Any = site.app.effect(name="charge")(lambda cents: 1 / 0)
     charge.reconcile(lambda: 1 / 0)
-    site.app.handler(name="fulfil")(lambda cents: charge(cents)).submit(5, id="a")
+    add_handler(site.app, "fulfil", lambda cents: charge(cents)).submit(5, id="a")
     site.recover()
 
     app = site.deploy()
     charge = app.effect(name="charge")(lambda cents, currency="EUR": 1 / 0)
     charge.reconcile(lambda currency: currency)
-    job = app.handler(name="fulfil")(lambda cents: charge(cents, **passed)).job("a")
+    job = add_handler(app, "fulfil", lambda cents: charge(cents, **passed)).job("a")
     site.run()
     assert job.result() == "EUR"
 
@@ -74,11 +75,11 @@ def test_result_that_no_longer_decodes_parks_the_job_until_a_rollback(site: Site
     for result_type in (str, Order, str):
         app = site.deploy()
 
-        def produce(_: int) -> result_type:  # differs by release
+        def produce(_: int) -> result_type:  # type: ignore[valid-type]  # differs by release
             return "ch_1"
 
-        child = app.handler(name="child")(produce)
-        calls = {
+        child = add_handler(app, "child", produce)
+        calls: dict[str, Callable[[int], Any]] = {
             "effect": app.effect(name="charge")(produce),
             "step": app.step(name="quote")(produce),
             "event": lambda _: app.wait_for("paid", returns=result_type),
@@ -104,7 +105,7 @@ def test_removing_once_per_parks_the_job(site: Site) -> None:
     for once_per in (lambda order: order, None):
         app = site.deploy()
         mail = site.effect("mail", once_per=once_per)
-        job = app.handler(name="fulfil")(lambda order: [mail(order), app.sleep("later", 60)]).submit(1, id="a")
+        job = add_handler(app, "fulfil", lambda order: [mail(order), app.sleep("later", 60)]).submit(1, id="a")
         site.recover(after=100)
     assert (status(job), site.done) == (("parked", "code-changed"), ["mail"])
 
@@ -127,7 +128,7 @@ def test_old_worker_leaves_a_job_to_a_worker_that_declares_its_effects(cluster: 
     release(cluster, new, "fraud", "charge").submit(1, id="a")
     cluster.recover()
     is_busy = [True]
-    new.handler(name="hold")(lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
+    add_handler(new, "hold", lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
     old = cluster.start()
     job = release(cluster, old, "charge").job("a")
 
@@ -157,7 +158,7 @@ def test_old_worker_lets_a_newer_one_try_before_it_parks_a_job(cluster: Site) ->
         return "new"
 
     is_busy = [True]
-    new.handler(name="hold")(lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
+    add_handler(new, "hold", lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
     with new.worker():
         wait_until(lambda: list(new.jobs(status="running")))
         job = fulfil.submit("text", id="a")
@@ -170,7 +171,7 @@ def test_old_worker_lets_a_newer_one_try_before_it_parks_a_job(cluster: Site) ->
 def test_newer_worker_wakes_the_jobs_that_an_old_one_could_not_decode(cluster: Site, names: str) -> None:
     def release(operation_type: Any) -> Any:
         app = cluster.start()
-        options = {
+        options: dict[str, Any] = {
             "labels": lambda order: {"order": str(order)},
             "ordered_by": lambda _: "all",
             "priority": lambda _: 1,
@@ -226,13 +227,13 @@ def test_check_reports_a_removed_effect(site: Site) -> None:
 
 
 def test_check_reports_exceptions_operations_and_handlers(site: Site, app: App) -> None:
-    app.handler(name="renamed")(lambda _: None).submit(1, id="r")
-    app.handler(name="fulfil")(lambda _: None).submit_all([("bug", 0), ("text", "one"), ("fine", 1)])
+    add_handler(app, "renamed", lambda _: None).submit(1, id="r")
+    add_handler(app, "fulfil", lambda _: None).submit_all([("bug", 0), ("text", "one"), ("fine", 1)])
 
     app.journal.append("new_name", "an event", op_id="1")
 
     app = site.deploy()
-    app.handler(name="new_name")(lambda _: None)
+    add_handler(app, "new_name", lambda _: None)
 
     @app.handler
     async def fulfil(order: int) -> float:
@@ -253,10 +254,11 @@ def test_check_reports_exceptions_operations_and_handlers(site: Site, app: App) 
 
 @pytest.mark.parametrize("action", ["step", "effect", "sleep", "patched", "submit", "deliver", "result", "retry"])
 def test_check_runs_and_writes_nothing(site: Site, app: App, action: str) -> None:
-    other = app.handler(name="other")(lambda _: app.wait_for("never"))
+    other = add_handler(app, "other", lambda _: app.wait_for("never"))
     send = Stub(NotPerformed())
+    quote = app.step(name="quote")(lambda: site.done.append("quote"))
     actions = {
-        "step": app.step(name="quote")(lambda: site.done.append("quote")),
+        "step": quote,
         "effect": site.effect("charge"),
         "sleep": lambda: app.sleep("nap", 0),
         "patched": lambda: app.patched("new"),
@@ -266,7 +268,7 @@ def test_check_runs_and_writes_nothing(site: Site, app: App, action: str) -> Non
         "retry": app.effect(name="send")(lambda: send()),
     }
     other.submit(1, id="o")
-    app.handler(name="fulfil")(lambda _: actions[action]()).submit(1, id="a")
+    add_handler(app, "fulfil", lambda _: actions[action]()).submit(1, id="a")
     if action == "retry":
         site.recover()
     head = app.journal.head()
@@ -277,7 +279,7 @@ def test_check_runs_and_writes_nothing(site: Site, app: App, action: str) -> Non
 
 def test_check_ignores_a_job_that_is_parked_for_another_reason(site: Site, app: App) -> None:
     charge = app.effect(name="charge", permanent=Boom)(lambda: Stub(Boom())())
-    app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    add_handler(app, "fulfil", lambda _: charge()).submit(1, id="a")
     site.recover()
     assert findings(app) == []
 
@@ -288,7 +290,7 @@ def test_check_reports_a_new_wait_before_a_recorded_effect(site: Site) -> None:
 
     app = site.deploy()
     site.effect("charge")
-    app.handler(name="fulfil")(lambda _: app.sleep("nap", 60))
+    add_handler(app, "fulfil", lambda _: app.sleep("nap", 60))
     assert findings(app) == [("a", "diverged")]
 
 
@@ -309,9 +311,9 @@ def test_check_reports_a_wait_that_has_moved_before_an_effect(site: Site, app: A
 
 def limited_release(site: Site, app: App, limit: str | None, *, on_handler: bool = False) -> Any:
     """Declare a handler with one effect. If there is a `limit`, it allows one start per day."""
-    daily = limit and app.limit(limit, rate=(1, 86_400)).by(lambda order: 0)
+    daily = app.limit(limit, rate=(1, 86_400)).by(lambda order: 0) if limit else None
     charge = site.effect("charge", limit=None if on_handler else daily)
-    return app.handler(name="fulfil", limit=daily if on_handler else None)(lambda order: charge(order))
+    return add_handler(app, "fulfil", lambda order: charge(order), limit=daily if on_handler else None)
 
 
 @pytest.mark.parametrize("on_handler", [False, True])
@@ -343,29 +345,29 @@ def test_removed_limit_holds_until_its_last_worker_stops(cluster: Site) -> None:
 
 def test_jobs_stop_waiting_for_a_paused_effect_that_was_removed(site: Site, app: App) -> None:
     old = site.effect("old")
-    app.handler(name="fulfil")(lambda _: old()).submit(1, id="a")
+    add_handler(app, "fulfil", lambda _: old()).submit(1, id="a")
     site.admin.pause("effect", "old", **BY)
     site.recover()
 
     app = site.deploy()
     new = site.effect("new")
-    app.handler(name="fulfil")(lambda _: new())
+    add_handler(app, "fulfil", lambda _: new())
     site.recover()
     assert site.done == ["new"]
 
 
 @pytest.mark.parametrize("name,expected", [("old", []), ("new", [("a", "stranded")]), (None, [("a", "stranded")])])
 def test_check_reports_a_job_whose_wait_is_gone(site: Site, name: str | None, expected: Any) -> None:
-    site.app.handler(name="fulfil")(lambda _: site.app.wait_for("old")).submit(1, id="a")
+    add_handler(site.app, "fulfil", lambda _: site.app.wait_for("old")).submit(1, id="a")
     site.recover()
     app = site.deploy()
-    app.handler(name="fulfil")(lambda _: name and app.wait_for(name))
+    add_handler(app, "fulfil", lambda _: name and app.wait_for(name))
     assert findings(app) == expected
 
 
 def waiting_release(app: App, method: str, *names: str) -> Any:
     """Declare a handler that waits for events, and for the job "c" if that is among `names`."""
-    child = app.handler(name="child")(lambda _: app.wait_for("never"))
+    child = add_handler(app, "child", lambda _: app.wait_for("never"))
     child.submit(1, id="c")
     sources = [child.job(name) if name == "c" else name for name in names]
 
@@ -426,12 +428,12 @@ def test_line_of_a_limit_moves_on_after_its_use_has_changed(site: Site, on_handl
     for is_new in (False, True):
         app = site.deploy()
         hourly = app.limit("hourly", rate=(1, 3600))
-        limit = hourly.by((lambda order: order) if is_new else (lambda order: 0))
+        limit: Limit | None = hourly.by((lambda order: order) if is_new else (lambda order: 0))
         if is_new and change == "moved":
             (app.handler if on_handler else app.step)(name="other", limit=limit)(lambda order: None)
             limit = None
         charge = site.effect("charge", limit=None if on_handler else limit)
-        fulfil = app.handler(name="fulfil", limit=limit if on_handler else None)(lambda order: charge(order))
+        fulfil = add_handler(app, "fulfil", lambda order: charge(order), limit=limit if on_handler else None)
         fulfil.submit_all((str(order), order) for order in range(1, 5))
         site.recover()
     site.run(until=3660)

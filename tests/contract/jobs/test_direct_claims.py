@@ -25,7 +25,7 @@ from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
 from journal.app.worker.services import RelayDuty
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, status
 from tests.support.standby import Standby
 from tests.support.threads import BlockingStub, wait_for, wait_until
 
@@ -325,7 +325,7 @@ def test_worker_that_has_just_started_claims_older_jobs_first(shop: Shop) -> Non
 @pytest.mark.parametrize("step", ["survey", "intake", "timer", "sleeper"])
 def test_job_is_not_claimed_before_a_step_that_may_find_a_more_urgent_one(shop: Shop, races: Races, step: str) -> None:
     app = shop.deploy(priority=lambda event: event.data.priority)
-    urgent = app.handler(name="urgent", priority=lambda _: 1)(lambda _: None)
+    urgent = add_handler(app, "urgent", lambda _: None, priority=lambda _: 1)
     sleepy = app.handler(name="sleepy")(lambda: app.sleep("nap", 30))
     with shop.working() as worker:
         job = sleepy.submit(id="later", delay=30 if step == "timer" else None)

@@ -18,7 +18,7 @@ from journal.admin import Admin
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash, status
-from tests.support.service import Site
+from tests.support.service import Site, error_of, record_of
 from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "asked"}
@@ -162,7 +162,7 @@ def test_permanent_covers_only_the_handlers_own_errors(shop: Shop, cause: str, e
     def transfer() -> None:
         raise TimeoutError
 
-    causes = {
+    causes: dict[str, Callable[[], Any]] = {
         "own": raising(ValueError()),
         "misuse": lambda: app.sleep("nap", -1),
         "uncertain": transfer,
@@ -203,7 +203,7 @@ def test_bad_release_cannot_fail_a_job_that_has_acted(shop: Shop) -> None:
     assert [finding.kind for finding in shop.app.check()] == ["diverged"]
     job.deliver("approval")
     shop.run()
-    assert (status(job), "ValueError: bad release" in job.info().error) == (("parked", "diverged"), True)
+    assert (status(job), "ValueError: bad release" in error_of(job)) == (("parked", "diverged"), True)
 
     job = release(is_bad=False).job("1")
     shop.run()
@@ -420,7 +420,7 @@ def test_missing_entry_parks_the_job_until_it_is_deployed(shop: Shop, in_thread:
     job.cancel()
     shop.run()
     assert (status(job), shop.done) == (("parked", "code-changed"), [])
-    assert "effect 'undo' after Cancelled" in job.info().error
+    assert "effect 'undo' after Cancelled" in error_of(job)
 
     job = deploy(["undo"]).job("1")
     shop.run()
@@ -573,7 +573,7 @@ def test_uncertain_effect_parks_the_job_before_any_cleanup(shop: Shop, outcome: 
     shop.run()
     assert (status(job), shop.done) == (("parked", "uncertain"), ["reserve"])
 
-    record = shop.app.journal.record(job.info().key)
+    record = record_of(shop.app, job.info().key)
     Admin(shop.app.journal).resolve(record.key, outcome, expected_position=record.position, **BY)
     shop.run()
     assert (job.info().status, shop.done) == (end, done)
@@ -780,7 +780,7 @@ def test_thread_gets_cancelled_not_before_the_effect_of_another_is_certain(shop:
     shop.run()
     assert (status(job), shop.done) == (("parked", "uncertain"), [])
 
-    record = app.journal.record(job.info().key)
+    record = record_of(app, job.info().key)
     Admin(app.journal).resolve(record.key, Accepted(None), expected_position=record.position, **BY)
     shop.run()
     assert (status(job), shop.done) == (("cancelled", ""), ["release"])

@@ -8,6 +8,7 @@ import pytest
 from journal import App, EffectFailedError, JobFailedError, JobParkedError, Retry
 from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
+from tests.support.service import add_handler
 
 CASES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
     "uncertain": ({}, {}),
@@ -30,7 +31,7 @@ def test_error_starts_with_the_redacted_cause_and_equal_failures_are_one_group(c
     effect = app.effect(retry=Retry(attempts=1), **effect_options)(mail)
     if case == "lookup":
         effect.reconcile(mail)
-    collect = app.handler(name="collect", **handler_options)(lambda to: effect(to))
+    collect = add_handler(app, "collect", lambda to: effect(to), **handler_options)
     jobs = [collect.submit(f"private {name}", id=f"for {name}") for name in ("ann", "bob")]
     fast_forward(app, clock)
 

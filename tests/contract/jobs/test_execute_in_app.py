@@ -1,12 +1,14 @@
 """`execute` on the journal of an app."""
 
+from typing import Any
+
 import pytest
 
 from journal import Transaction
 from journal.errors import EffectPrunedError
 from tests.support.service import COMPLETED, Site, status
 
-HANDLERS = []
+HANDLERS: list[Any] = []
 
 
 def place(tx: Transaction, count: int) -> None:

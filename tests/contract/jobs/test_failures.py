@@ -3,13 +3,13 @@
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from journal import App, EffectFailedError, EffectUnresolvedError, NotPerformed, Retry, RetryAfter
 from journal.values import JobInfo
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub
 
 ONCE = Retry(attempts=1)
@@ -19,7 +19,7 @@ TWICE = Retry(attempts=2)
 def fail(_: Any = None) -> None:
     password = "sword" + "fish"
     try:
-        {}["row"]  # the bug
+        {}["row"]  # type: ignore[index]  # the bug
     except KeyError as error:
         raise Boom(f"no row for Ada, {len(password)}") from error
 
@@ -35,7 +35,7 @@ def test_failed_attempt_stores_and_logs_its_traceback(site: Site, kind: str) -> 
     elif kind == "lookup":
         call = app.effect(name="charge", retry=ONCE)(lambda: 1 / 0)
         call.reconcile(lambda: fail())
-    app.handler(name="fulfil", retry=ONCE)(lambda _: call()).submit(1, id="a")
+    add_handler(app, "fulfil", lambda _: call(), retry=ONCE).submit(1, id="a")
     site.run()
 
     logged = site.logger.only(f"{kind}_raised").values["traceback"]
@@ -55,7 +55,7 @@ def test_traceback_of_a_permanent_failure_is_stored_but_not_logged(
     errors: list[BaseException] = []
     app.on_error(lambda error, _: errors.append(error))
     call = fail if kind == "handler" else getattr(app, kind)(retry=ONCE, permanent=permanent)(fail)
-    app.handler(name="fulfil", retry=ONCE, permanent=permanent)(lambda _: call()).submit(1, id="a")
+    add_handler(app, "fulfil", lambda _: call(), retry=ONCE, permanent=permanent).submit(1, id="a")
     site.run()
 
     logged = site.logger.only(f"{kind}_raised").values
@@ -107,7 +107,7 @@ def test_permanent_failure_of_a_step_is_raised_in_every_replay(site: Site, app: 
             answer()
         apologize()
         app.sleep("later", 60)
-        return caught.value.error_type
+        return cast("str", caught.value.error_type)
 
     job = reply.submit(1, id="a")
     site.run()
@@ -117,7 +117,7 @@ def test_permanent_failure_of_a_step_is_raised_in_every_replay(site: Site, app: 
 def test_retry_runs_a_failed_step_again_unless_the_handler_went_on(site: Site, app: App) -> None:
     ask = Stub(Boom(), "yes")
     answer = app.step(name="answer", permanent=Boom)(lambda: ask())
-    job = app.handler(name="reply")(lambda _: answer()).submit(1, id="a")
+    job = add_handler(app, "reply", lambda _: answer()).submit(1, id="a")
     site.run()
     assert status(job) == ("parked", "error")
 
@@ -135,7 +135,7 @@ def test_direct_step_raises_its_permanent_failure(app: App) -> None:
 def test_step_whose_result_cannot_be_stored_runs_once(site: Site, app: App) -> None:
     paid = Stub(object())
     ask = app.step(name="ask")(lambda: paid())
-    job = app.handler(name="work")(lambda _: ask()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: ask()).submit(1, id="a")
     site.run()
 
     assert (status(job), paid.count) == (("parked", "error"), 1)
@@ -145,7 +145,7 @@ def test_lookup_completes_an_idempotent_effect_that_has_run_out_of_attempts(site
     send = Stub(OSError("500"))
     charge = app.effect(name="charge", idempotent=23 * 3600, retry=TWICE)(lambda: send())
     charge.reconcile(lambda: "ch_1")
-    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: charge()).submit(1, id="a")
     site.run()
 
     assert (job.result(0), send.count) == ("ch_1", 2)
@@ -156,7 +156,7 @@ def test_idempotent_effect_that_its_lookup_does_not_find_stays_retryable(site: S
     send, find = Stub(OSError("500"), OSError("500"), "ch_1"), Stub(answer)
     charge = app.effect(name="charge", idempotent=True, retry=TWICE)(lambda: send())
     charge.reconcile(lambda: find())
-    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: charge()).submit(1, id="a")
     site.run()
     assert (status(job), find.count) == (("parked", "retries-exhausted"), 1)
 
@@ -219,14 +219,14 @@ def test_misuse_inside_a_call_parks_at_once(site: Site, app: App, kind: str) -> 
     body = Stub(lambda: app.sleep("nap", 1))
     options = {"idempotent": True} if kind == "effect" else {}
     call = getattr(app, kind)(name="call", **options)(lambda: body())
-    job = app.handler(name="work")(lambda _: call()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: call()).submit(1, id="a")
     site.run()
 
     assert (status(job), body.count) == (("parked", "error"), 1)
 
 
 def test_handler_result_that_cannot_be_stored_parks_at_once(site: Site, app: App) -> None:
-    job = app.handler(name="work")(lambda _: object()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: object()).submit(1, id="a")
     site.recover()
     assert status(job) == ("parked", "error")
 
@@ -265,7 +265,7 @@ def test_exception_from_a_call_in_an_effects_thread_proves_nothing(
         with ThreadPoolExecutor() as pool:  # Its threads do not inherit the context.
             pool.submit(notify).result()
 
-    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: charge()).submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (("parked", "uncertain"), ["charge"])
 
@@ -274,7 +274,7 @@ def test_exception_from_a_step_in_a_lookup_is_a_failed_lookup(site: Site, app: A
     send, refuse = Stub(TimeoutError()), Stub(NotPerformed())
     charge = app.effect(name="charge", retry=TWICE)(lambda: send())
     charge.reconcile(lambda: app.journal.step("log in", lambda: refuse()))
-    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: charge()).submit(1, id="a")
     site.run()
     assert (status(job), send.count) == (("parked", "retries-exhausted"), 1)
 

@@ -15,7 +15,7 @@ import pytest
 from pydantic import SecretStr
 
 from journal import Accepted, App, EffectFailedError, EffectUncertainError, NotPerformed, RetryAfter, current_attempt
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, error_of, status
 from tests.support.stubs import Boom, Stub
 
 
@@ -185,7 +185,7 @@ def test_call_outside_a_job_or_inside_another_call_needs_once_per(site: Site, ap
     job = fulfil.submit(1, id="a")
     site.run()
 
-    assert "make both calls in the handler" in job.info().error
+    assert "make both calls in the handler" in error_of(job)
     assert site.done == []
 
 
@@ -243,9 +243,9 @@ def reworded(site: Site, *mails: str, **options: Any) -> Any:
 def test_reworded_argument_parks_the_job_until_match_is_deployed(site: Site, kind: str) -> None:
     job = reworded(site, "ann Howdy", "bob Howdy", kind=kind)
     assert (status(job), site.done) == (DIVERGED, [])
-    assert "the argument 'text'" in job.info().error
-    assert "only if it is the same call reworded, declare it with match=['to']" in job.info().error
-    assert "another call, which needs app.patched()" in job.info().error
+    assert "the argument 'text'" in error_of(job)
+    assert "only if it is the same call reworded, declare it with match=['to']" in error_of(job)
+    assert "another call, which needs app.patched()" in error_of(job)
 
     job = release(site, "ann Howdy", "bob Howdy", kind=kind, match=["to"])
     site.run()
@@ -261,7 +261,7 @@ def test_changed_values_are_in_the_details_of_the_job_but_not_in_its_error(site:
     assert detail.new_call.arguments == {"to": "bob", "text": "Howdy"}
     assert detail.changed_arguments == ["text"]
     assert detail.accept_choices == [True, "as-new"]
-    assert not any(value in job.info().error for value in ("bob", "Hello", "Howdy"))
+    assert not any(value in error_of(job) for value in ("bob", "Hello", "Howdy"))
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
@@ -299,7 +299,7 @@ def test_accepted_argument_does_not_excuse_a_change_of_another(site: Site) -> No
     site.run()
 
     assert (status(job), site.done) == (DIVERGED, [])
-    assert "the argument 'to'" in job.info().error
+    assert "the argument 'to'" in error_of(job)
 
 
 def test_inserted_call_runs_as_new_and_the_others_are_not_repeated(site: Site) -> None:
@@ -532,7 +532,7 @@ def test_sent_argument_that_no_longer_fits_parks_the_job_until_it_does(site: Sit
         app = site.deploy()
 
         @app.effect(idempotent=True, match=[])
-        def charge(amount: amount_type) -> None:  # differs by release
+        def charge(amount: amount_type) -> None:  # type: ignore[valid-type]  # differs by release
             send(amount)
 
         @app.handler
@@ -569,7 +569,7 @@ def test_calls_that_differ_only_in_an_excluded_string_need_match(site: Site) -> 
     job = rotating(site, "secret-1", "secret-2")
     site.run()
     assert (job.info().status, site.done) == ("parked", ["secret-1"])
-    assert "only in the excluded argument 'token'; declare it with match=" in job.info().error
+    assert "only in the excluded argument 'token'; declare it with match=" in error_of(job)
 
     job = rotating(site, "secret-1", "secret-2", match=["token"])
     site.run()
@@ -631,7 +631,7 @@ def test_effect_that_modifies_an_argument_parks_the_job_until_it_makes_a_copy(si
     job = draining(site, is_fixed=False)
     site.run()
     assert (status(job), site.done) == (("parked", "error"), ["c"])
-    assert "the argument 'queue' changed while effect 'send_next' ran" in job.info().error
+    assert "the argument 'queue' changed while effect 'send_next' ran" in error_of(job)
 
     job = draining(site, is_fixed=True)
     job.retry()

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -25,13 +25,13 @@ from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY
 from tests.support.keys import key_in_job
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 
 def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app: App, races: Races) -> None:
-    job = app.handler(name="fulfil")(lambda _: app.wait_for("approval", timeout=0, default="no")).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: app.wait_for("approval", timeout=0, default="no")).submit(1, id="a")
     answers = []
     races.before(waits, "_expire", lambda: answers.append(job.deliver("approval", "yes")))
     app.recover()
@@ -40,7 +40,7 @@ def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app:
 
 
 def test_wait_all_sees_a_value_that_arrives_while_the_job_is_suspended(app: App, races: Races) -> None:
-    job = app.handler(name="fulfil")(lambda _: app.wait_all("all", ["approval"])).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: app.wait_all("all", ["approval"])).submit(1, id="a")
     races.before(dispatcher, "end_quickly", lambda: job.deliver("approval"))
     app.recover()
 
@@ -51,9 +51,9 @@ def test_wait_all_sees_a_job_that_finishes_while_the_sources_are_checked(
     app: App, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(topics, "in_checking_order", list)
-    pack = app.handler(name="pack")(lambda _: None)
+    pack = add_handler(app, "pack", lambda _: None)
     first, second = pack.submit(1, id="1", delay=DAY), pack.submit(2, id="2", delay=DAY)
-    job = app.handler(name="fulfil")(lambda _: len(app.wait_all("all", [first, second]))).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: len(app.wait_all("all", [first, second]))).submit(1, id="a")
     app.recover()
     first.cancel()
     races.after(timers, "_find_missing_source", second.cancel)
@@ -66,7 +66,7 @@ def test_wait_all_sees_a_job_that_finishes_while_the_sources_are_checked(
 @pytest.mark.parametrize("priority", [None, abs], ids=["claimed at once", "made ready first"])
 def test_job_that_is_cancelled_as_it_wakes_stays_cancelled(site: Site, app: App, races: Races, priority: Any) -> None:
     mail = site.effect("mail")
-    job = app.handler(name="remind", priority=priority)(lambda _: [app.sleep("nap", 60), mail()]).submit(1, id="a")
+    job = add_handler(app, "remind", lambda _: [app.sleep("nap", 60), mail()], priority=priority).submit(1, id="a")
     site.recover()
     if priority:
         races.before(timers, "combine", job.cancel)
@@ -86,7 +86,7 @@ def test_worker_sees_a_change_during_a_short_sleep(
 ) -> None:
     send = Stub("first", "second")
     charge = app.effect(name="charge")(lambda: send())
-    job = app.handler(name="fulfil")(lambda _: [charge(), app.sleep("nap", 1)][0]).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: [charge(), app.sleep("nap", 1)][0]).submit(1, id="a")
 
     def intervene() -> None:
         key = key_in_job(app.journal, "fulfil", "a", "charge")
@@ -106,8 +106,8 @@ def test_worker_sees_a_change_during_a_short_sleep(
 
 
 def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) -> None:
-    pack = app.handler(name="pack")(lambda _: None)
-    job = app.handler(name="fulfil")(lambda _: pack.submit(1, id="c", delay=DAY).result()).submit(1, id="a")
+    pack = add_handler(app, "pack", lambda _: None)
+    job = add_handler(app, "fulfil", lambda _: pack.submit(1, id="c", delay=DAY).result()).submit(1, id="a")
     app.recover()
     races.before(cancelling, "change_all", app.recover)
 
@@ -117,7 +117,7 @@ def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) 
 
 def test_handler_that_is_retired_during_a_recovery_runs_no_job(site: Site, app: App, races: Races) -> None:
     mail = site.effect("mail")
-    app.handler(name="remind")(lambda _: mail()).submit(1, id="a")
+    add_handler(app, "remind", lambda _: mail()).submit(1, id="a")
     races.before(Queue, "claim", lambda: site.admin.retire("remind", **BY))
 
     assert (site.recover().completed, site.done) == (0, [])
@@ -125,7 +125,7 @@ def test_handler_that_is_retired_during_a_recovery_runs_no_job(site: Site, app: 
 
 def test_job_runs_if_the_limit_that_was_full_has_room_again(site: Site, app: App, races: Races) -> None:
     limit = app.limit("customers", rate=(1, 10)).by(lambda order: "ann")
-    work = app.handler(name="work", limit=limit)(lambda order: site.done.append(order))
+    work = add_handler(app, "work", lambda order: site.done.append(order), limit=limit)
     _, waiting = work.submit_all([("1", 1), ("2", 2)])
     races.before(
         Dispatcher, "_make_everything_due", lambda: [waiting.cancel(), site.clock.advance(10), work.submit(3, id="3")]
@@ -140,7 +140,7 @@ def test_effect_runs_if_the_restore_is_confirmed_during_its_call(
     site: Site, app: App, races: Races, tmp_path: Path
 ) -> None:
     mail = site.effect("mail")
-    job = app.handler(name="remind")(lambda _: mail()).submit(1, id="a")
+    job = add_handler(app, "remind", lambda _: mail()).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
     with app.override(tmp_path / "backup"):
         races.before(calls.EffectInJob, "_after_unresolved", app.journal.confirm_restored)
@@ -153,7 +153,7 @@ def test_effect_runs_if_the_restore_is_confirmed_during_its_call(
 def test_tick_waits_for_a_pause_that_begins_just_before_its_commit(
     site: Site, app: App, races: Races, has_job: bool
 ) -> None:
-    report = app.schedule(60, name="report")(lambda at: site.done.append(at.minute))
+    report: Any = app.schedule(60, name="report")(lambda at: site.done.append(at.minute))
     if has_job:
         report.submit(datetime(2026, 1, 1, 0, 1, tzinfo=UTC), id="2026-01-01T00:01:00Z", delay=60)
     site.recover()
@@ -182,7 +182,7 @@ def test_two_operators_who_run_a_schedule_create_one_job(site: Site, app: App, r
 def test_job_that_expires_while_it_is_shown_has_a_shorter_timeline(path: Any, races: Races) -> None:
     with contextlib.closing(Site(path)) as site:
         app = site.deploy(retention=DAY)
-        app.handler(name="fulfil")(lambda _: "done").submit(1, id="a")
+        add_handler(app, "fulfil", lambda _: "done").submit(1, id="a")
         site.recover()
         whole = site.admin.job("fulfil", "a").timeline
         races.before(details, "read_versions", lambda: site.recover(after=2 * DAY))
@@ -230,11 +230,11 @@ def test_last_attempt_does_not_park_the_job_if_another_caller_has_just_succeeded
 
     @app.effect(once_per=lambda order: order, idempotent=True, grace=0, retry=Retry(attempts=1))
     def charge(order: int) -> str:
-        return send()
+        return cast("str", send())
 
     @charge.reconcile
     def find_charge() -> str:
-        return find()
+        return cast("str", find())
 
     @app.handler
     def fulfil(order: int) -> str:

@@ -17,7 +17,7 @@ from journal.errors import LimitExceededError
 from tests.support.apps import DAY
 from tests.support.postgres import sql
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, record_of, retire_owner, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
@@ -32,10 +32,10 @@ def seconds(site: Site) -> int:
 def calling(site: Site, kind: str, body: Any, *operations: Any, **options: Any) -> list[Any]:
     """Submit a job per operation. Each calls `body` once: in its handler, an effect or a step, which has `options`."""
     if kind == "handler":
-        work = site.app.handler(name="work", **options)(lambda order: body(order))
+        work = add_handler(site.app, "work", lambda order: body(order), **options)
     else:
         call = getattr(site.app, kind)(name="send", **options)(lambda order: body(order))
-        work = site.app.handler(name="work")(lambda order: call(order))
+        work = add_handler(site.app, "work", lambda order: call(order))
     return list(work.submit_all((str(operation), operation) for operation in operations))
 
 
@@ -67,7 +67,7 @@ def test_high_rate_holds_in_every_window(site: Site) -> None:
 def test_delayed_call_has_no_intent_and_jobs_are_woken_only_when_they_can_run(site: Site, app: App) -> None:
     send = site.effect("send", limit=app.limit("provider", rate=(1, 10)), retry=Retry(attempts=1))
     executions: Counter[int] = Counter()
-    work = app.handler(name="work")(lambda order: [executions.update([order]), send()])
+    work = add_handler(app, "work", lambda order: [executions.update([order]), send()])
     jobs = work.submit_all((str(number), number) for number in range(6))
     site.recover()
     assert [status(job) for job in jobs] == [COMPLETED] + [LIMITED] * 5
@@ -84,7 +84,7 @@ def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site, ap
             site.clock.advance(1)
 
     send = site.effect("send", once_per=lambda order: order, limit=app.limit("provider", rate=(2, 1)))
-    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2), ("3", 3)])
+    add_handler(app, "work", lambda order: send(order)).submit_all([("1", 1), ("2", 2), ("3", 3)])
     site.recover()
     races.before(permits.Permit, "taker", overtake)
     site.recover(after=1)
@@ -93,7 +93,7 @@ def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site, ap
 
 def test_new_calls_do_not_overtake_waiting_ones(site: Site, app: App) -> None:
     send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
-    work = app.handler(name="work")(lambda order: send(order))
+    work = add_handler(app, "work", lambda order: send(order))
     work.submit_all([("1", 1), ("2", 2), ("3", 3)])
     for number in range(4, 7):
         site.recover()
@@ -133,7 +133,7 @@ def test_limit_counts_attempts_and_lookups_but_not_replays(site: Site, app: App)
 
     send = app.effect(name="send", limit=app.limit("provider", rate=(1, 100)), grace=0)(call)
     send.reconcile(call)
-    job = app.handler(name="work")(lambda _: [send(), app.sleep("nap", 1)]).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: [send(), app.sleep("nap", 1)]).submit(1, id="a")
     site.run()
     assert (status(job), site.done, seconds(site)) == (COMPLETED, [0, 100, 200], 201)
 
@@ -165,7 +165,7 @@ def test_backlog_of_one_value_does_not_use_up_a_shared_limit(site: Site, app: Ap
 
 def test_backlog_of_one_value_is_put_in_line_in_batches(site: Site, app: App) -> None:
     limit = app.limit("customers", rate=(1, 100)).by(lambda order: order[0])
-    work = app.handler(name="work", limit=limit)(lambda order: site.done.append(order))
+    work = add_handler(app, "work", lambda order: site.done.append(order), limit=limit)
     work.submit_all([*((f"a{number}", f"a{number}") for number in range(40)), ("b", "b")])
     with mock.patch.object(app.journal._store, "commit", wraps=app.journal._store.commit) as commit:
         site.recover()
@@ -205,7 +205,7 @@ def test_equal_values_share_a_count_and_a_call_takes_it_once(site: Site, app: Ap
 
 def test_waiting_job_holds_no_slot(site: Site, app: App) -> None:
     one = app.limit("one", concurrency=1)
-    child = app.handler(name="child", limit=one)(lambda number: number)
+    child = add_handler(app, "child", lambda number: number, limit=one)
 
     @app.handler(limit=one)
     def parent(count: int) -> int:
@@ -226,7 +226,7 @@ def test_cancelled_waiter_gives_up_its_place(site: Site, app: App) -> None:
 
 def test_woken_job_that_takes_another_path_frees_its_reservation(site: Site, app: App) -> None:
     send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
-    work = app.handler(name="work")(lambda order: None if order == 2 and seconds(site) else send(order))
+    work = add_handler(app, "work", lambda order: None if order == 2 and seconds(site) else send(order))
     work.submit_all([("1", 1), ("2", 2), ("3", 3)])
     site.recover()
     site.recover(after=10)
@@ -318,7 +318,7 @@ def test_one_hosts_retry_after_does_not_stop_other_hosts(site: Site, app: App) -
 
     with pytest.raises(RetryAfter):
         post("angry")
-    job = app.handler(name="webhook")(lambda host: post(host)).submit("calm", id="1")
+    job = add_handler(app, "webhook", lambda host: post(host)).submit("calm", id="1")
     site.recover()
     assert status(job) == COMPLETED
 
@@ -347,7 +347,7 @@ def test_retry_after_accepts_a_raw_header(site: Site, app: App, header: str | No
         if headers:
             raise RetryAfter(headers.pop())
 
-    job = app.handler(name="webhook")(lambda _: send()).submit(1, id="1")
+    job = add_handler(app, "webhook", lambda _: send()).submit(1, id="1")
     site.recover()
     site.recover(after=seconds - 1)
     assert status(job) == LIMITED
@@ -376,7 +376,7 @@ def test_retry_after_from_a_lookup_proves_nothing(site: Site, app: App, last: An
     send, find = Stub(TimeoutError()), Stub(RetryAfter(100), last)
     charge = app.effect(name="charge", grace=0)(lambda: send())
     charge.reconcile(lambda: find())
-    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: charge()).submit(1, id="a")
     site.run()
     assert (status(job), send.count) == (end, 1)
 
@@ -440,7 +440,7 @@ def test_misused_limit_is_refused_at_decoration() -> None:
     with pytest.raises(ValueError, match="already declared"):
         app.limit("provider", concurrency=2)
     with pytest.raises(ValueError, match="both handlers and calls"):
-        app.handler(name="work", limit=limit)(lambda _: None)
+        add_handler(app, "work", lambda _: None, limit=limit)
     with pytest.raises(TypeError, match="'customer'"):
         app.effect(name="send", limit=limit.by(lambda customer: customer))(lambda order: None)
     with pytest.raises(ValueError, match="another app"):
@@ -448,11 +448,11 @@ def test_misused_limit_is_refused_at_decoration() -> None:
     with pytest.raises(ValueError, match="already has a by"):
         limit.by(str).by(str)
     with pytest.raises(TypeError, match="plain function"):
-        limit.by("customer")  # the mistake
+        limit.by("customer")  # type: ignore[arg-type]  # the mistake
 
 
 def test_paused_handler_starts_nothing_until_it_is_resumed(site: Site, app: App) -> None:
-    work = app.handler(name="work")(lambda _: app.sleep("nap", 60))
+    work = add_handler(app, "work", lambda _: app.sleep("nap", 60))
     sleeping = work.submit(1, id="a")
     site.recover()
     assert [site.admin.pause("handler", "work", **BY) for _ in range(2)] == [True, False]
@@ -467,7 +467,7 @@ def test_paused_handler_starts_nothing_until_it_is_resumed(site: Site, app: App)
 
 
 def test_pause_stops_a_worker_that_has_already_read_the_backlog(site: Site, app: App) -> None:
-    work = app.handler(name="work")(lambda order: [site.done.append(order), site.admin.pause("handler", "work", **BY)])
+    work = add_handler(app, "work", lambda order: [site.done.append(order), site.admin.pause("handler", "work", **BY)])
     work.submit_all([("1", 1), ("2", 2)])
     site.recover()
     assert site.done == [1]
@@ -475,9 +475,9 @@ def test_pause_stops_a_worker_that_has_already_read_the_backlog(site: Site, app:
 
 def test_paused_handler_does_not_hold_up_the_line_of_a_limit(site: Site, app: App) -> None:
     send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
-    app.handler(name="bulk")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    add_handler(app, "bulk", lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
     site.recover()
-    app.handler(name="mail")(lambda order: send(order)).submit(3, id="3")
+    add_handler(app, "mail", lambda order: send(order)).submit(3, id="3")
     site.recover(after=1)
     site.admin.pause("handler", "bulk", **BY)
     site.recover(after=9)
@@ -491,11 +491,11 @@ def test_job_waits_for_a_paused_effect_while_lookups_continue(site: Site, has_li
     limit = app.limit("provider", concurrency=1) if has_limit else None
     charge = app.effect(name="charge", once_per=lambda order: order, limit=limit)(lambda order: send())
     charge.reconcile(lambda: find())
-    job = app.handler(name="work")(lambda order: charge(order)).submit(1, id="a")
+    job = add_handler(app, "work", lambda order: charge(order)).submit(1, id="a")
     site.recover()
     site.admin.pause("effect", "charge", **BY)
     site.run()
-    assert (status(job), send.count, app.journal.record(("charge", 1)).phase) == (("waiting", "paused"), 1, "failed")
+    assert (status(job), send.count, record_of(app, ("charge", 1)).phase) == (("waiting", "paused"), 1, "failed")
     with pytest.raises(LimitExceededError) as caught:
         charge(2)
     assert (caught.value.name, caught.value.retry_at) == ("charge", None)
@@ -508,7 +508,7 @@ def test_job_waits_for_a_paused_effect_while_lookups_continue(site: Site, has_li
 @pytest.mark.parametrize("kind,name", [("handler", "charge"), ("effect", "work"), ("step", "quote")])
 def test_unknown_name_cannot_be_paused(site: Site, app: App, kind: Any, name: str) -> None:
     site.effect("charge")
-    app.handler(name="work")(lambda _: None)
+    add_handler(app, "work", lambda _: None)
     with pytest.raises(ValueError, match=kind):
         site.admin.pause(kind, name, **BY)
 
@@ -524,7 +524,7 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
     try:
         cluster.recover()
         assert list(map(status, jobs)) == [LIMITED] * 2
-        new.journal._store.retire_owner(old.journal._store.owner)  # as `journal store owners retire`
+        retire_owner(old, by=new)
         cluster.recover()
         assert sorted(cluster.done) == [1, 2]
     finally:
@@ -557,7 +557,7 @@ def test_process_that_was_given_up_does_not_free_the_slot_of_its_successor(clust
     send_old, send_new = sender(old, 1, first), sender(new, 1, second)
     late = BackgroundCall(lambda: send_old(1))
     first.wait_until_entered()
-    new.journal._store.retire_owner(old.journal._store.owner)
+    retire_owner(old, by=new)
     successor = BackgroundCall(lambda: send_new(2))
     second.wait_until_entered()
     first.open()
@@ -600,7 +600,7 @@ def test_resuming_an_effect_ends_its_retry_after(site: Site, app: App, has_limit
     send = Stub(RetryAfter(86_400), "sent")
     limit = app.limit("customers", concurrency=1).by(lambda customer: customer) if has_limit else None
     mail = app.effect(name="mail", limit=limit)(lambda customer: send())
-    job = app.handler(name="work")(lambda customer: mail(customer)).submit("ann", id="a")
+    job = add_handler(app, "work", lambda customer: mail(customer)).submit("ann", id="a")
     site.recover()
     assert status(job) == ("waiting", "limit")
 

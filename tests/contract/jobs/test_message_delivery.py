@@ -100,7 +100,8 @@ def test_messages_without_ids_from_retried_calls_of_several_jobs_arrive_once(sit
     job = tally.submit(0, id="all")
     votes = vote.submit_all((voter, voter) for voter in ("ann", "ben"))
     site.run()
-    assert [each.result(0) for each in (job, *votes)] == [[1, 1, 1, 1, None], None, None]
+    assert job.result(0) == [1, 1, 1, 1, None]
+    assert [each.result(0) for each in votes] == [None, None]
 
 
 @pytest.mark.parametrize("after,expected", [(59, ["yes", None]), (60, [None, "yes"]), (61, [None, "yes"])])

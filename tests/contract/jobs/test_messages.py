@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from journal import App
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, error_of, status
 
 
 def test_values_with_ids_queue_up_and_a_repeat_adds_nothing(site: Site, app: App) -> None:
-    job = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(3)]).submit(1, id="ann")
+    job = add_handler(app, "chat", lambda _: [app.wait_for("message") for _ in range(3)]).submit(1, id="ann")
     assert [job.deliver("message", text, id=key) for key, text in ("1y", "1y", "1n", "2y")] == [True, True, False, True]
     site.recover()
     assert status(job) == ("waiting", "message")
@@ -50,9 +50,9 @@ def test_sleep_may_be_repeated_and_may_end_at_a_time(site: Site, app: App) -> No
 
 @pytest.mark.parametrize("duration,text", [(None, "not None"), (datetime(2030, 1, 1), "time zone")])  # noqa: DTZ001 - the mistake
 def test_bad_duration_parks_at_once(site: Site, app: App, duration: Any, text: str) -> None:
-    job = app.handler(name="work")(lambda _: app.sleep("nap", duration)).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: app.sleep("nap", duration)).submit(1, id="a")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "error"), True)
+    assert (status(job), text in error_of(job)) == (("parked", "error"), True)
 
 
 def test_two_waits_in_progress_cannot_share_a_name(site: Site, app: App) -> None:
@@ -62,7 +62,7 @@ def test_two_waits_in_progress_cannot_share_a_name(site: Site, app: App) -> None
 
     job = work.submit(1, id="a")
     site.recover()
-    assert (status(job), "at once" in job.info().error) == (("parked", "error"), True)
+    assert (status(job), "at once" in error_of(job)) == (("parked", "error"), True)
 
 
 @pytest.mark.parametrize("ids", [(None, None), ("1", "2")])
@@ -70,7 +70,7 @@ def test_two_waits_in_progress_cannot_share_a_name(site: Site, app: App) -> None
 def test_value_of_the_wrong_type_is_rejected_and_the_wait_goes_on(
     site: Site, app: App, ids: Any, is_replaced: bool
 ) -> None:
-    job = app.handler(name="work")(lambda _: app.wait_for("approval", returns=bool, timeout=60, default="late")).submit(
+    job = add_handler(app, "work", lambda _: app.wait_for("approval", returns=bool, timeout=60, default="late")).submit(
         1, id="a"
     )
     job.deliver("approval", "yes", id=ids[0])
@@ -116,7 +116,7 @@ def test_value_that_arrives_just_before_the_expiry_is_recorded_wins(site: Site) 
 def test_wait_any_returns_the_source_that_was_ready_first(
     site: Site, app: App, order: list[str], first: str | None, is_early: bool
 ) -> None:
-    other = app.handler(name="other")(lambda _: app.wait_for("never")).submit(1, id="job")
+    other = add_handler(app, "other", lambda _: app.wait_for("never")).submit(1, id="job")
 
     @app.handler
     def work(_: int) -> Any:
@@ -155,7 +155,7 @@ def test_wait_any_in_a_loop_takes_no_value(site: Site, app: App) -> None:
 
 
 def test_wait_all_wakes_the_job_once(site: Site, app: App) -> None:
-    child = app.handler(name="child")(lambda number: [app.sleep("work", number + 1), number][1])
+    child = add_handler(app, "child", lambda number: [app.sleep("work", number + 1), number][1])
     executions = []
 
     @app.handler
@@ -193,7 +193,7 @@ def test_wait_all_returns_the_ready_sources_at_the_timeout_and_in_every_replay(s
 
 def test_source_that_answered_a_wait_cannot_be_removed(site: Site, app: App) -> None:
     sources = ["approve", "reject"]
-    job = app.handler(name="work")(lambda _: [app.wait_any("decision", sources), app.sleep("later", 60)]).submit(
+    job = add_handler(app, "work", lambda _: [app.wait_any("decision", sources), app.sleep("later", 60)]).submit(
         1, id="a"
     )
     job.deliver("reject")
@@ -205,9 +205,9 @@ def test_source_that_answered_a_wait_cannot_be_removed(site: Site, app: App) -> 
 
 @pytest.mark.parametrize("sources,text", [([], "no sources"), ("approve", "must be a list"), ([7], "must be a Job")])
 def test_bad_sources_park_at_once(site: Site, app: App, sources: Any, text: str) -> None:
-    job = app.handler(name="work")(lambda _: app.wait_any("decision", sources)).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: app.wait_any("decision", sources)).submit(1, id="a")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "error"), True)
+    assert (status(job), text in error_of(job)) == (("parked", "error"), True)
 
 
 def test_sleeping_job_shows_when_it_is_due(site: Site, app: App) -> None:

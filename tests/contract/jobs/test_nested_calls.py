@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import App
-from tests.support.service import Site, status
+from tests.support.service import Site, add_handler, error_of, status
 
 ADVICE = "effect 'mail' cannot be called inside an effect, step or lookup; make both calls in the handler"
 
@@ -34,10 +34,10 @@ def test_nested_call_parks_the_job_and_its_caller_is_not_repeated(
         mail(order)
 
     pay = declare(**options)(charge)
-    job = app.handler(name="fulfil")(lambda order: pay(order)).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda order: pay(order)).submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (("parked", reason), ["charge"])
-    assert ADVICE in job.info().error
+    assert ADVICE in error_of(job)
 
 
 def test_lookup_does_not_hide_a_refused_call_and_the_corrected_job_completes(site: Site, app: App) -> None:
@@ -78,10 +78,10 @@ def test_call_inside_a_lookup_fails_the_lookup(site: Site, app: App) -> None:
         raise TimeoutError
 
     charge.reconcile(lambda order: mail(order))
-    job = app.handler(name="fulfil")(lambda order: charge(order)).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda order: charge(order)).submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (("parked", "retries-exhausted"), ["charge"])
-    assert ADVICE in job.info().error
+    assert ADVICE in error_of(job)
 
 
 def test_call_in_a_task_of_a_direct_call_is_refused(app: App) -> None:
@@ -123,7 +123,7 @@ def test_caught_refusal_parks_the_job_and_a_retry_goes_on(site: Site, app: App, 
     job = app.handler(handler).submit(1, id="a")
     site.run()
     assert status(job) == ("parked", "error")
-    assert ADVICE in job.info().error
+    assert ADVICE in error_of(job)
 
     job.retry()
     site.run()
@@ -159,7 +159,7 @@ def test_crash_does_not_get_a_job_past_a_caught_refusal(site: Site, app: App, tm
     site.app.journal.confirm_restored()
     site.run()
     assert status(job) == ("parked", "error")
-    assert ADVICE in job.info().error
+    assert ADVICE in error_of(job)
 
     job.retry()
     site.run()

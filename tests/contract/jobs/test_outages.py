@@ -20,7 +20,7 @@ from tests.support.apps import Crash
 from tests.support.keys import key_in_job
 from tests.support.postgres import free_port
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, record_of, retire_owner, status
 from tests.support.stubs import RecordingLogger, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
@@ -39,8 +39,8 @@ def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
     reserve = site.effect("reserve", idempotent=True)
     charge = app.effect(name="charge", idempotent=idempotent)(lambda order: site.done.append(order))
     charge.reconcile(lambda order: "found" if order in site.done else None)
-    child = app.handler(name="child")(lambda order: charge(order))
-    job = app.handler(name="fulfil")(lambda _: [reserve(), charge(1), child.submit(2, id="c").id]).submit(1, id="a")
+    child = add_handler(app, "child", lambda order: charge(order))
+    job = add_handler(app, "fulfil", lambda _: [reserve(), charge(1), child.submit(2, id="c").id]).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
     site.run()
 
@@ -59,7 +59,7 @@ def test_job_that_an_intent_submits_looks_up_the_effects_that_a_restore_has_lost
 ) -> None:
     mail = app.effect(name="mail")(lambda order: site.done.append(order))
     mail.reconcile(lambda order: "found" if order in site.done else None)
-    confirm = app.handler(name="confirm")(lambda order: mail(order))
+    confirm = add_handler(app, "confirm", lambda order: mail(order))
 
     def intents(event: Committed) -> list[Intent]:
         return [Intent(event.effect_key("submit"), run=lambda: confirm.submit(event.op_id, id=event.op_id).id)]
@@ -82,8 +82,8 @@ def test_forgotten_id_that_a_late_consumer_submits_runs_its_child_again() -> Non
     mails: list[str] = []
     with contextlib.closing(App(":memory:", retention=100, forget_after=100, clock=clock)) as app:
         mail = app.effect(name="mail")(lambda user: mails.append(user))
-        remind = app.handler(name="remind")(lambda user: mail(user))
-        welcome = app.handler(name="welcome")(lambda user: remind.submit(user, id=user, delay=50).id)
+        remind = add_handler(app, "remind", lambda user: mail(user))
+        welcome = add_handler(app, "welcome", lambda user: remind.submit(user, id=user, delay=50).id)
         app.journal.append("users", {}, op_id="ann")
         welcome.submit("ann", id="ann")
         fast_forward(app, clock, until=120)  # The parent's ID is forgotten, but not the child's.
@@ -101,7 +101,7 @@ def test_lost_tick_and_its_child_look_up_their_effects_after_the_confirmation(
     find = Stub("found", "found")
     charge = site.effect("charge")
     charge.reconcile(lambda: find())
-    child = app.handler(name="child")(lambda _: charge())
+    child = add_handler(app, "child", lambda _: charge())
     app.schedule(3600, name="bill")(lambda at: [charge(), child.submit(1, id=str(at)).id])
     site.recover()
     app.journal.backup(tmp_path / "backup")
@@ -121,11 +121,12 @@ def test_lost_tick_and_its_child_look_up_their_effects_after_the_confirmation(
 def test_negative_answer_counts_from_the_grace_period_after_the_restore(
     site: Site, app: App, tmp_path: Path, answer: Any, before: str
 ) -> None:
-    send = Stub(*{"nothing": [], "failure": [NotPerformed()], "open": [TimeoutError()]}[before], "sent")
+    errors: dict[str, list[Exception]] = {"nothing": [], "failure": [NotPerformed()], "open": [TimeoutError()]}
+    send = Stub(*errors[before], "sent")
     find = Stub(answer)
     charge = app.effect(name="charge", grace=60)(lambda: send())
     charge.reconcile(lambda: find())
-    fulfil = app.handler(name="fulfil")(lambda _: charge())
+    fulfil = add_handler(app, "fulfil", lambda _: charge())
     job = fulfil.submit(1, id="a")
     if before != "nothing":
         site.recover()
@@ -150,7 +151,7 @@ def test_negative_answer_counts_from_the_grace_period_after_the_restore(
 def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, app: App, tmp_path: Path) -> None:
     charge = site.effect("charge", retry=Retry(attempts=2), on_exhausted="raise")
     charge.reconcile(lambda: 1 / 0)
-    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: charge()).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
@@ -163,7 +164,7 @@ def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, ap
 def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, app: App, tmp_path: Path) -> None:
     charge, find = site.effect("charge"), Stub(ConnectionError(), None)
     charge.reconcile(lambda: find())
-    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: charge()).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
@@ -206,7 +207,7 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
     charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: send())
     find = Stub(NotPerformed())
     charge.reconcile(lambda: find())
-    fulfil = app.handler(name="fulfil")(lambda order: charge(order))
+    fulfil = add_handler(app, "fulfil", lambda order: charge(order))
 
     def call() -> None:
         if caller == "job":
@@ -243,14 +244,14 @@ def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options:
         charge = app.effect(name="charge", **{"grace": 0, **options})(lambda: send())
         if lookup is not None:
             charge.reconcile(lambda: lookup())
-        return app.handler(name="fulfil")(lambda _: [charge(), app.sleep("later", 3600)][0])
+        return add_handler(app, "fulfil", lambda _: [charge(), app.sleep("later", 3600)][0])
 
     release().submit(1, id="a")
     silent = BackgroundCall(cluster.app.recover)
     provider.wait_until_entered()
     owner = cluster.app.journal._store.owner
     job = release().job("a")
-    store = cluster.app.journal._store
+    store: Any = cluster.app.journal._store
     real_statuses = store.owner_statuses
     store.owner_statuses = lambda wanted: (
         real_statuses(wanted) | dict.fromkeys({owner} & {*wanted}, OwnerStatus(1, True, "far"))
@@ -318,7 +319,7 @@ def test_late_failure_does_not_override_an_operator(cluster: Site) -> None:
 @pytest.mark.lmdb
 def test_intent_is_withdrawn_if_a_failover_is_noticed_just_after_its_commit(site: Site, app: App, races: Races) -> None:
     mail = site.effect("mail")
-    job = app.handler(name="fulfil")(lambda _: mail()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: mail()).submit(1, id="a")
     races.before(JobRecorder, "note_result", lambda: setattr(app.journal._store, "restored_at", 1))
     site.run()
 
@@ -329,7 +330,7 @@ def test_job_that_went_on_keeps_the_outcome_that_it_saw(cluster: Site) -> None:
     with cut_off(cluster, on_uncertain="continue") as job:
         cluster.recover()
     cluster.run()
-    assert (job.result(0), cluster.app.journal.record(charge_key(cluster)).proof) == (None, "first")
+    assert (job.result(0), record_of(cluster.app, charge_key(cluster)).proof) == (None, "first")
 
 
 def test_late_success_does_not_override_an_operator(cluster: Site) -> None:
@@ -339,7 +340,7 @@ def test_late_success_does_not_override_an_operator(cluster: Site) -> None:
     cluster.run()
     assert status(job) == ("parked", "uncertain")
     with pytest.raises(EffectConflictError, match="an attempt succeeded"):
-        position = cluster.app.journal.record(charge_key(cluster)).position
+        position = record_of(cluster.app, charge_key(cluster)).position
         cluster.app.journal.resolve(charge_key(cluster), NotPerformed(), expected_position=position, reason="a guess")
 
 
@@ -347,7 +348,7 @@ def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> No
     with cut_off(cluster, Stub(NotPerformed()), run_timeout=10) as job:
         cluster.admin.pause("effect", "charge", **BY)
         cluster.recover(after=11)
-        assert cluster.app.journal.record(charge_key(cluster)).phase == "failed"
+        assert record_of(cluster.app, charge_key(cluster)).phase == "failed"
     cluster.admin.resume("effect", "charge", **BY)
     cluster.run()
     assert job.result(0) == "first"
@@ -355,7 +356,8 @@ def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> No
 
 def test_late_success_settles_an_effect_whose_worker_was_taken_for_dead(cluster: Site) -> None:
     with cut_off(cluster, Stub(None), grace=60) as job:
-        cluster.app.journal._store.owner_statuses = dict.fromkeys
+        store: Any = cluster.app.journal._store
+        store.owner_statuses = dict.fromkeys
         cluster.recover()
         assert status(job) == ("waiting", "grace")
     cluster.run()
@@ -424,19 +426,19 @@ def test_only_the_jobs_of_the_dead_worker_are_taken_over(cluster: Site) -> None:
     with contextlib.ExitStack() as stack:
         for name in ("dead", "alive"):
             app = cluster.start()
-            job = app.handler(name="work")(lambda _: body()).submit(1, id=name)
+            job = add_handler(app, "work", lambda _: body()).submit(1, id=name)
             stack.enter_context(app.worker())
             wait_until(lambda: job.info().status == "running")
         stack.callback(body.open)
-        work = cluster.start().handler(name="work")(lambda _: "taken over")
-        cluster.app.journal._store.retire_owner(cluster.apps[1].journal._store.owner)
+        work = add_handler(cluster.start(), "work", lambda _: "taken over")
+        retire_owner(cluster.apps[1], by=cluster.app)
         cluster.recover()
         assert (work.job("dead").result(0), status(work.job("alive"))) == ("taken over", ("running", None))
 
 
 def test_status_reports_the_jobs_of_a_dead_worker_that_no_worker_takes_over(cluster: Site) -> None:
     body, dead = BlockingStub(), cluster.app
-    dead.handler(name="work")(lambda _: body()).submit(1, id="a")
+    add_handler(dead, "work", lambda _: body()).submit(1, id="a")
     cluster.start()
 
     def report() -> Any:
@@ -448,7 +450,7 @@ def test_status_reports_the_jobs_of_a_dead_worker_that_no_worker_takes_over(clus
         try:
             body.wait_until_entered()
             assert report() == (0, False, {None})
-            cluster.app.journal._store.retire_owner(dead.journal._store.owner)
+            retire_owner(dead, by=cluster.app)
             assert report() == (1, True, {"abandoned"})
         finally:
             body.open()
@@ -457,7 +459,7 @@ def test_status_reports_the_jobs_of_a_dead_worker_that_no_worker_takes_over(clus
 def test_worker_waits_for_a_server_that_cannot_be_reached(postgres_url: str) -> None:
     logger = RecordingLogger()
     app = App(f"postgresql://postgres@127.0.0.1:{free_port()}/shop", logger=logger, wait_timeout=0)
-    work = app.handler(name="work")(lambda _: "done")
+    work = add_handler(app, "work", lambda _: "done")
 
     async def serve() -> Any:
         async with app.lifespan():
@@ -513,7 +515,7 @@ def test_suspects_run_one_at_a_time_beside_other_jobs(site: Site) -> None:
 def test_job_that_runs_alone_does_not_stop_other_workers(site: Site, app: App) -> None:
     alone = BlockingStub()
     body = Stub(*[Crash()] * 6, alone)
-    work = app.handler(name="work")(lambda name: None if name == "new" else body())
+    work = add_handler(app, "work", lambda name: None if name == "new" else body())
     jobs = work.submit_all([("a", "a"), ("b", "b")])
     kill(site, 6)
     with app.worker(concurrency=4), app.worker(concurrency=4):
@@ -545,7 +547,7 @@ def test_outcome_is_recorded_although_the_release_in_its_commit_fails(
         site.done.append(order)
         return order
 
-    jobs = app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    jobs = add_handler(app, "work", lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
     site.run()
     assert [job.result(0) for job in jobs] == site.done == [1, 2]
 
@@ -562,7 +564,7 @@ def test_slot_that_could_not_be_released_is_freed_later(
         site.done.append(order)
 
     send = app.step(name="send", limit=app.limit("one", concurrency=1))(break_the_release)
-    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    add_handler(app, "work", lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
     with contextlib.suppress(Crash):
         site.recover()
     site.run()
@@ -574,7 +576,7 @@ def test_slot_that_could_not_be_released_is_freed_later(
 def test_worker_finds_a_job_after_a_failed_read_although_nothing_else_is_written(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, options: Any
 ) -> None:
-    job = app.handler(name="work", **options)(lambda _: "done").submit(1, id="a")
+    job = add_handler(app, "work", lambda _: "done", **options).submit(1, id="a")
     store = app.journal._store
     reads = Stub(JournalBusyError("journal", 1), store.read_operations)
     monkeypatch.setattr(store, "read_operations", reads)

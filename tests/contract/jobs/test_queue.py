@@ -14,14 +14,14 @@ from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
 from journal._core.jobs.queue import claims, lanes
 from journal.app.worker import services
 from tests.support.keys import key_in_job
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, error_of, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 
 def recording(site: Site, name: str = "work", **options: Any) -> Any:
     """Declare a handler that adds its operation to `done`."""
-    return site.app.handler(name=name, **options)(lambda operation: site.done.append(operation))
+    return add_handler(site.app, name, lambda operation: site.done.append(operation), **options)
 
 
 def submit_each(handler: Any, *operations: Any) -> list[Any]:
@@ -136,7 +136,7 @@ def test_failing_function_parks_only_its_job_until_it_is_fixed(site: Site, optio
         def function(name: str) -> Any:
             return Stub(bad)() if name == "bad" and not is_fixed else good
 
-        value = app.limit("customers", concurrency=1).by(function) if option == "limit" else function
+        value: Any = app.limit("customers", concurrency=1).by(function) if option == "limit" else function
         jobs = submit_each(recording(site, **{option: value}), "bad", "good")
         site.recover()
         assert list(map(status, jobs)) == [COMPLETED if is_fixed else ("parked", "invalid-operation"), COMPLETED]
@@ -146,7 +146,7 @@ def test_failing_function_parks_only_its_job_until_it_is_fixed(site: Site, optio
 def test_priority_must_be_in_range(site: Site, priority: int) -> None:
     (job,) = submit_each(recording(site, priority=lambda number: number), priority)
     site.recover()
-    assert "above -2**63 and below 2**63" in job.info().error
+    assert "above -2**63 and below 2**63" in error_of(job)
 
 
 def test_worker_runs_only_the_selected_handlers(site: Site, app: App) -> None:
@@ -261,7 +261,7 @@ def test_cancelled_job_holds_its_order_value_until_its_effect_is_settled(site: S
     send, find = Stub(TimeoutError(), None), Stub(ConnectionError(), "found")
     charge = app.effect(name="charge", grace=600)(lambda: send())
     charge.reconcile(lambda: find())
-    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    first, second = submit_each(add_handler(app, "work", lambda _: charge(), ordered_by=lambda _: 0), 1, 2)
     site.recover()
     first.cancel()
     site.recover()
@@ -273,7 +273,7 @@ def test_cancelled_job_holds_its_order_value_until_its_effect_is_settled(site: S
 def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: Site, app: App) -> None:
     send = Stub(TimeoutError(), None)
     charge = app.effect(name="charge", once_per=lambda order: order, idempotent=True, grace=600)(lambda order: send())
-    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda order: charge(order)), 1, 2)
+    first, second = submit_each(add_handler(app, "work", lambda order: charge(order), ordered_by=lambda _: 0), 1, 2)
     site.recover()
     first.cancel()
     site.recover(after=599)
@@ -288,7 +288,7 @@ def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: 
 def test_cancelled_job_holds_its_order_value_while_its_uncertain_request_may_arrive(site: Site, end: str) -> None:
     send = Stub(TimeoutError(), None)
     charge = site.app.effect(name="charge", grace=600)(lambda: send())
-    first, second = submit_each(site.app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    first, second = submit_each(add_handler(site.app, "work", lambda _: charge(), ordered_by=lambda _: 0), 1, 2)
     site.recover()
     assert status(first) == ("parked", "uncertain")
     first.cancel()
@@ -304,7 +304,7 @@ def test_cancelled_job_holds_its_order_value_while_its_uncertain_request_may_arr
 def test_job_that_did_nothing_yet_releases_its_order_value_at_once(site: Site, app: App) -> None:
     send = Stub(NotPerformed(), None)
     charge = app.effect(name="charge")(lambda: send())
-    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    first, second = submit_each(add_handler(app, "work", lambda _: charge(), ordered_by=lambda _: 0), 1, 2)
     site.recover()
     first.cancel()
     site.recover()

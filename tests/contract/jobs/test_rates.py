@@ -9,7 +9,7 @@ from journal._core.jobs.limits.limits import LimitState
 from journal.errors import LimitExceededError
 from tests.support.apps import DAY
 from tests.support.races import Races
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import COMPLETED, Site, add_handler, status
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
 
@@ -27,7 +27,7 @@ def limited_handler(site: Site, kind: str) -> Any:
     if kind == "handler":
         return app.handler(**options)(send)
     call = getattr(app, kind)(**options)(send)
-    return app.handler(name="work")(lambda order: call(order))
+    return add_handler(app, "work", lambda order: call(order))
 
 
 @pytest.mark.parametrize("kind", ["handler", "effect", "step"])
@@ -64,13 +64,13 @@ def test_rate_resumes_after_a_wrong_clock_is_corrected(site: Site, kind: str) ->
 def test_running_worker_ends_a_retry_after_when_the_clock_is_corrected(site: Site, app: App) -> None:
     answers = Stub(RetryAfter(30), "sent")
     send = app.effect(name="send")(lambda: answers())
-    work = app.handler(name="work")(lambda _: send())
+    work = add_handler(app, "work", lambda _: send())
     site.clock.advance(365 * DAY)
     with app.worker():
         job = work.submit(1, id="1")
         wait_until(lambda: status(job) == ("waiting", "limit"))
         site.clock.advance(-365 * DAY)
-        wait_until(lambda: site.clock.advance(1) or status(job) == COMPLETED)
+        wait_until(lambda: site.clock.advance(1) or status(job) == COMPLETED)  # type: ignore[redundant-expr]  # each poll moves the clock
 
 
 def test_direct_calls_resume_after_a_wrong_clock_is_corrected(site: Site) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Refused, Transaction
+from journal import AlreadyCommitted, Committed, Refused, Transaction
 from journal._core.jobs.model.reactions import read_root_metadata
 from journal._core.jobs.queue import relay
 from journal._core.log.cursors import cursor_key
@@ -52,7 +52,7 @@ def deploy(site: Site, *names: str, delay: float = 0, **options: Any) -> list[An
     return [app.reaction(Joined, name=name, labels=lambda e: {"to": e.data.address})(react) for name in names]
 
 
-def join(site: Site, name: str, stream: str = "user/1") -> Committed:
+def join(site: Site, name: str, stream: str = "user/1") -> Committed | AlreadyCommitted:
     return site.app.journal.append(
         stream, Joined(f"{name}@example.org"), op_id="join", metadata={"from": f"{name}@home"}
     )

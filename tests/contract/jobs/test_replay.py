@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
-from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, add_handler, error_of, status
 from tests.support.stubs import Boom, Stub
 
 
@@ -33,7 +33,7 @@ def test_replay_that_would_act_on_another_path_is_parked(site: Site) -> None:
 
     assert (status(job), site.done) == (DIVERGED, ["ship"])
     for text in ("'ship'", "'refund'", "app.patched()", "accept_changes=True"):
-        assert text in job.info().error
+        assert text in error_of(job)
 
 
 def test_replay_that_would_complete_without_a_recorded_effect_is_parked(site: Site) -> None:
@@ -41,7 +41,7 @@ def test_replay_that_would_complete_without_a_recorded_effect_is_parked(site: Si
     site.run()
 
     assert status(job) == DIVERGED
-    assert "complete the job" in job.info().error
+    assert "complete the job" in error_of(job)
 
 
 def test_retry_resumes_a_job_that_takes_its_old_path_again(site: Site) -> None:
@@ -69,7 +69,7 @@ def test_accepted_change_lets_the_job_go_on_and_checks_it_from_there(site: Site)
 def test_accepting_changes_has_no_effect_on_a_job_that_is_parked_for_another_reason(site: Site, app: App) -> None:
     ship, refund = site.effect("ship"), site.effect("refund")
     path = Stub(lambda: (ship(), 1 / 0), refund)
-    job = app.handler(name="fulfil", retry=Retry(attempts=1))(lambda _: path()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: path(), retry=Retry(attempts=1)).submit(1, id="a")
     site.run()
     job.retry(accept_changes=True)
     site.run()
@@ -135,7 +135,7 @@ def test_skipped_effect_can_run_later_on_the_same_path(site: Site, app: App) -> 
     mail = app.effect(name="mail")(lambda: send())
     charge = site.effect("charge")
     path = Stub(mail, lambda: [charge(), mail()])
-    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: path()).submit(1, id="a")
     site.run()
 
     assert (status(job), send.count, site.done) == (COMPLETED, 2, ["charge"])
@@ -145,7 +145,7 @@ def test_steps_and_waits_are_not_checked(site: Site, app: App) -> None:
     quote = app.step(name="quote")(lambda: 1)
     ship = site.effect("ship")
     path = Stub(lambda: (quote(), app.sleep("nap", 60)), ship)
-    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: path()).submit(1, id="a")
     site.run()
 
     assert (status(job), site.done) == (COMPLETED, ["ship"])
@@ -155,7 +155,7 @@ def test_effect_that_another_job_ran_still_binds_the_path(site: Site, app: App) 
     ship, refund = site.effect("ship", once_per=lambda order: order), site.effect("refund")
     ship(1)
     path = Stub(lambda: (ship(1), app.sleep("nap", 60)), refund)
-    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    job = add_handler(app, "fulfil", lambda _: path()).submit(1, id="a")
     site.run()
 
     assert (status(job), site.done) == (DIVERGED, ["ship"])
@@ -163,7 +163,7 @@ def test_effect_that_another_job_ran_still_binds_the_path(site: Site, app: App) 
 
 @pytest.mark.parametrize("first,second", [("submit", "ship"), ("ship", "submit")])
 def test_submission_counts_as_an_effect(site: Site, app: App, first: str, second: str) -> None:
-    remind = app.handler(name="remind")(lambda _: site.done.append("submit"))
+    remind = add_handler(app, "remind", lambda _: site.done.append("submit"))
     actions = {"ship": site.effect("ship"), "submit": lambda: remind.submit(1, id="r")}
     choose = Stub(first, second)
 
@@ -175,11 +175,11 @@ def test_submission_counts_as_an_effect(site: Site, app: App, first: str, second
     job = fulfil.submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (DIVERGED, [first])
-    assert "'r' to 'remind'" in job.info().error
+    assert "'r' to 'remind'" in error_of(job)
 
 
 def test_submission_of_an_existing_job_is_not_new(site: Site, app: App) -> None:
-    remind = app.handler(name="remind")(lambda _: None)
+    remind = add_handler(app, "remind", lambda _: None)
     ship = site.effect("ship")
     before = Stub(None, lambda: remind.submit(1, id="r"))
 
@@ -284,7 +284,7 @@ def test_old_code_does_not_go_around_a_patched_wait(site: Site, newer: str, olde
     job = release_with_approval(site, older, old_wait).job("a")
     site.recover()
     assert status(job) == ("parked", "diverged")
-    assert "wait 'verdict', which another version of the code has started" in job.info().error
+    assert "wait 'verdict', which another version of the code has started" in error_of(job)
 
     job = release_with_approval(site, newer).job("a")
     site.recover()
@@ -410,7 +410,7 @@ def test_handler_that_went_on_after_a_failure_sees_it_in_every_replay(site: Site
 def test_isolated_app_finds_a_random_argument_in_the_first_test(isolate_app: Any, replay: bool, end: Any) -> None:
     app = App(":memory:")
     charge = app.effect(name="charge")(lambda payment: None)
-    fulfil = app.handler(name="fulfil")(lambda _: charge(str(uuid.uuid4())))
+    fulfil = add_handler(app, "fulfil", lambda _: charge(str(uuid.uuid4())))
     isolate_app(app) if replay else isolate_app(app, replay=False)
 
     job = fulfil.submit(1, id="a")
@@ -457,7 +457,7 @@ def test_failing_call_with_a_random_argument_uses_up_its_attempts(site: Site, ap
     job = fulfil.submit(1, id="a")
     site.run()
     assert (status(job), [time - times[0] for time in times]) == (("parked", "retries-exhausted"), [0, 1, 3])
-    assert "with other arguments in each execution" in job.info().error
+    assert "with other arguments in each execution" in error_of(job)
     job.retry()
     site.run()
     assert len(times) == 6
@@ -471,7 +471,7 @@ def test_sleep_with_a_random_name_parks_the_job(site: Site, app: App) -> None:
     job = fulfil.submit(1, id="a")
     site.run()
     assert status(job) == ("parked", "error")
-    assert "a wait has a new name in each execution" in job.info().error
+    assert "a wait has a new name in each execution" in error_of(job)
     job.retry()
     assert site.recover().waiting == 1
 
@@ -663,7 +663,8 @@ def test_filter_with_is_replaying_drops_repeated_lines(site: Site, app: App) -> 
 
 
 def test_replay_that_skips_a_step_has_caught_up_at_its_first_new_call(site: Site, app: App) -> None:
-    ship, seen = site.effect("ship"), []
+    ship = site.effect("ship")
+    seen: list[Any] = []
 
     @app.step
     def quote() -> None: ...

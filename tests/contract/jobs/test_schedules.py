@@ -9,7 +9,7 @@ import pytest
 
 from journal import App, Cancelled, Retry
 from tests.support.apps import DAY
-from tests.support.service import BY, Site
+from tests.support.service import BY, Site, add_handler
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import wait_until
 
@@ -18,7 +18,7 @@ HOUR = 3600
 
 def schedule(site: Site, when: Any, **options: Any) -> Any:
     """Declare a schedule that adds each tick to `done`, and start it."""
-    handler = site.app.schedule(when, **{"name": "report", **options})(lambda at: site.done.append(at))
+    handler: Any = site.app.schedule(when, **{"name": "report", **options})(lambda at: site.done.append(at))
     site.recover()
     return handler
 
@@ -28,7 +28,8 @@ def hours(site: Site) -> list[int]:
 
 
 def set_time(site: Site, *fields: Any) -> None:
-    site.clock.now = int(datetime(*fields, tzinfo=UTC).timestamp()) * 10**9
+    moment = datetime(*fields, tzinfo=UTC)  # type: ignore[misc]  # the fields end before tzinfo
+    site.clock.now = int(moment.timestamp()) * 10**9
 
 
 def test_tick_is_a_job_whose_id_is_its_time(site: Site, app: App) -> None:
@@ -295,7 +296,9 @@ def test_job_that_sleeps_in_the_future_and_holds_up_its_schedule_is_reported(sit
     status = site.admin.status()
     assert status.needs_operator
 
-    report.job(status.schedules[0].blocked_by).cancel()
+    blocking_id = status.schedules[0].blocked_by
+    assert blocking_id is not None
+    report.job(blocking_id).cancel()
     site.run(until=HOUR)
     assert (hours(site), site.admin.status().needs_operator) == ([1, 2], False)
 
@@ -344,7 +347,7 @@ def test_schedule_starts_afresh_if_workers_ran_for_a_day_without_it(
 ) -> None:
     schedule(site, "@weekly")
     site.run(until=5 * DAY)
-    site.deploy().handler(name="other")(lambda operation: None)
+    add_handler(site.deploy(), "other", lambda operation: None)
     site.run(until=days_of_workers * DAY)
     site.clock.advance((17 - days_of_workers) * DAY)
     site.deploy()
@@ -355,7 +358,7 @@ def test_schedule_starts_afresh_if_workers_ran_for_a_day_without_it(
 
 def test_schedule_that_returns_with_another_expression_follows_that(site: Site) -> None:
     schedule(site, "0 23 * * *")
-    site.deploy().handler(name="other")(lambda operation: None)
+    add_handler(site.deploy(), "other", lambda operation: None)
     site.run(until=2.5 * DAY)
     site.deploy()
     schedule(site, "0 2 * * *", missed="all")

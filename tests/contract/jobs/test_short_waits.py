@@ -14,7 +14,7 @@ from journal._core.jobs.limits.guesses import Guess
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.running import short_waits
 from tests.support.apps import DAY
-from tests.support.service import Site, status
+from tests.support.service import Site, add_handler, status
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 LIMITED = ("waiting", "limit")
@@ -36,7 +36,7 @@ class Mailer:
                 site.done.append(name)
 
         self.send = send
-        self.mail: Any = app.handler(name="mail")(lambda name: send(name))
+        self.mail: Any = add_handler(app, "mail", lambda name: send(name))
 
     def wait_for_line(self, length: int) -> None:
         """Wait until some calls are waiting in the process, which the journal does not show."""
@@ -66,7 +66,7 @@ def test_waiting_calls_start_in_order_without_a_replay(site: Site, mailer: Maile
 
 
 def test_waiting_call_does_not_pass_a_higher_priority(site: Site, mailer: Mailer) -> None:
-    urgent = mailer.app.handler(name="urgent", priority=lambda _: 1)(lambda name: mailer.send(name))
+    urgent = add_handler(mailer.app, "urgent", lambda name: mailer.send(name), priority=lambda _: 1)
     with mailer.app.worker():
         first = mailer.mail.submit("plain", id="1")
         mailer.wait_for_line(1)
@@ -78,7 +78,7 @@ def test_waiting_call_does_not_pass_a_higher_priority(site: Site, mailer: Mailer
 
 
 def test_waiting_calls_give_way_to_another_handler(site: Site, mailer: Mailer) -> None:
-    report = mailer.app.handler(name="report")(lambda name: site.done.append(name))
+    report = add_handler(mailer.app, "report", lambda name: site.done.append(name))
     jobs = mailer.mail.submit_all((name, name) for name in "abc")
     with mailer.app.worker():
         mailer.wait_for_line(2)
@@ -105,7 +105,7 @@ def test_waiting_call_gives_way_although_a_newer_job_has_its_slot(site: Site, ma
     def newer() -> None:
         upload()
 
-    report = app.handler(name="report")(lambda name: site.done.append(name))
+    report = add_handler(app, "report", lambda name: site.done.append(name))
     with app.worker():
         job = older.submit(id="1")
         preparation.wait_until_entered()
@@ -122,8 +122,8 @@ def test_waiting_call_gives_way_although_a_newer_job_has_its_slot(site: Site, ma
 
 
 def test_job_that_holds_another_limit_is_suspended_at_once(mailer: Mailer) -> None:
-    work = mailer.app.handler(name="work", limit=mailer.app.limit("pool", concurrency=1))(
-        lambda name: mailer.send(name)
+    work = add_handler(
+        mailer.app, "work", lambda name: mailer.send(name), limit=mailer.app.limit("pool", concurrency=1)
     )
     job = work.submit("a", id="a")
     with mailer.app.worker():

@@ -8,7 +8,7 @@ import pytest
 
 from journal import App, IdentityConflictError
 from journal.errors import InvalidOperationError, JobConflictError
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, error_of, status
 from tests.support.stubs import Stub
 from tests.support.threads import BlockingStub
 
@@ -48,12 +48,12 @@ def test_submit_all_is_atomic_and_returns_jobs_in_order(site: Site, app: App) ->
 @pytest.mark.parametrize("delay,error", [(-1, ValueError), (datetime(2030, 1, 1), ValueError), ("1h", TypeError)])  # noqa: DTZ001 - the mistake
 def test_bad_delay_is_refused(app: App, delay: Any, error: type[Exception]) -> None:
     with pytest.raises(error, match="delay"):
-        app.handler(name="work")(lambda _: None).submit(1, id="a", delay=delay)
+        add_handler(app, "work", lambda _: None).submit(1, id="a", delay=delay)
     assert list(app.jobs()) == []
 
 
 def labelled(app: App, name: str = "collect") -> Any:
-    return app.handler(name=name, labels=lambda invoice: invoice)(lambda _: None)
+    return add_handler(app, name, lambda _: None, labels=lambda invoice: invoice)
 
 
 def ids(app: App, **filters: Any) -> list[str]:
@@ -94,11 +94,11 @@ def test_job_from_a_client_without_the_handler_gets_its_labels_from_a_worker(sit
 def test_more_than_eight_labels_park_the_job(site: Site, app: App) -> None:
     job = labelled(app).submit({str(number): "x" for number in range(9)}, id="a")
     site.recover()
-    assert (status(job), "at most 8" in job.info().error) == (("parked", "invalid-operation"), True)
+    assert (status(job), "at most 8" in error_of(job)) == (("parked", "invalid-operation"), True)
 
 
 def test_erasure_removes_labels_and_tracebacks(site: Site, app: App) -> None:
-    job = app.handler(name="collect", labels=lambda name: {"customer": name})(lambda name: {}[name]).submit(
+    job = add_handler(app, "collect", lambda name: {}[name], labels=lambda name: {"customer": name}).submit(
         "ann-7", id="a"
     )
     site.recover()
@@ -110,7 +110,7 @@ def test_erasure_removes_labels_and_tracebacks(site: Site, app: App) -> None:
 
 
 def test_running_job_names_its_worker(site: Site, app: App) -> None:
-    job: Any = app.handler(name="work")(lambda _: job.info().worker).submit(1, id="a")
+    job: Any = add_handler(app, "work", lambda _: job.info().worker).submit(1, id="a")
     site.recover()
     assert (job.result(0).rpartition(":")[2].isdecimal(), job.info().worker) == (True, None)
 
@@ -118,12 +118,12 @@ def test_running_job_names_its_worker(site: Site, app: App) -> None:
 @pytest.mark.parametrize("option", ["labels", "priority", "ordered_by"])
 def test_job_that_was_parked_before_it_started_keeps_its_delay(site: Site, app: App, option: str) -> None:
     broken: Any = {option: lambda _: 1 / 0}
-    app.handler(name="remind", **broken)(lambda _: None).submit(1, id="a", delay=3600)
+    add_handler(app, "remind", lambda _: None, **broken).submit(1, id="a", delay=3600)
     site.recover()
     assert [job.reason for job in app.jobs()] == ["invalid-operation"]
 
     fixed: Any = {option: lambda _: {} if option == "labels" else 1}
-    job = site.deploy().handler(name="remind", **fixed)(lambda _: None).job("a")
+    job = add_handler(site.deploy(), "remind", lambda _: None, **fixed).job("a")
     site.recover(after=3599)
     assert status(job) == ("waiting", "delay")
     site.recover(after=1)

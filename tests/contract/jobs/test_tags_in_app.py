@@ -11,7 +11,7 @@ from journal import App, Committed, Refused, Tag, Transaction
 from journal._core.log.tags import building
 from journal.errors import InvalidOperationError, JournalBusyError
 from tests.support.races import Races
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import COMPLETED, Site, error_of, status
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 
@@ -248,7 +248,7 @@ def test_failed_read_of_a_tag_is_hidden_from_the_handler(site: Site) -> None:
     site.run()
 
     assert (status(job)[0], site.done) == ("parked", [])
-    assert "past_compacted" in job.info().error
+    assert "past_compacted" in error_of(job)
 
 
 def test_direct_read_of_a_tag_parks_a_reaction(site: Site) -> None:

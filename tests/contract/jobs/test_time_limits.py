@@ -10,7 +10,7 @@ from journal import App, Retry
 from journal._core.jobs.queue import intake
 from journal.app.worker import runner, services
 from journal.errors import JournalBusyError
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import COMPLETED, Site, add_handler, error_of, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
@@ -32,7 +32,7 @@ def test_repeatable_coroutine_is_cancelled_and_retried(site: Site, app: App, kin
     job = poll.submit(1, id="a")
     site.recover()
     assert status(job) == ("waiting", "retry")
-    assert "run_timeout" in job.info().error
+    assert "run_timeout" in error_of(job)
     site.run()
     assert job.result(0) == "feed"
 
@@ -84,7 +84,7 @@ def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App
     async def hang(_: int) -> str:
         return await (charge() if cause == "at most once" else asyncio.to_thread(fetch))
 
-    reset = app.handler(name="reset")(lambda _: "done")
+    reset = add_handler(app, "reset", lambda _: "done")
     job = hang.submit(1, id="a")
     with app.worker():
         try:
@@ -106,15 +106,15 @@ def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(si
     app = site.deploy(concurrency=3)
     socket, busy = BlockingStub("answer"), BlockingStub()
     fetch = app.effect(name="fetch", once_per=lambda: "feed", idempotent=True)(lambda: socket())
-    poll = app.handler(name="poll")(lambda _: fetch())
-    work = app.handler(name="work")(lambda _: busy())
+    poll = add_handler(app, "poll", lambda _: fetch())
+    work = add_handler(app, "work", lambda _: busy())
     hung, interrupted = poll.submit(1, id="hung"), work.submit(1, id="interrupted")
 
     with app.worker():
         try:
             socket.wait_until_entered()
             busy.wait_until_entered()
-            app.journal._store._environment.closed_reason = "a commit failed"
+            app.journal._store._environment.closed_reason = "a commit failed"  # type: ignore[attr-defined]  # LMDB
             busy.open()
             assert interrupted.result(TIMEOUT_SECONDS) == "proof"
             later = poll.submit(1, id="later")
@@ -122,7 +122,7 @@ def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(si
             assert (status(hung), socket.count) == (("running", None), 1)
         finally:
             socket.open()
-        wait_until(lambda: site.clock.advance(1) or status(hung) == status(later) == COMPLETED)
+        wait_until(lambda: site.clock.advance(1) or status(hung) == status(later) == COMPLETED)  # type: ignore[redundant-expr]  # each poll moves the clock
 
 
 @pytest.mark.lmdb
@@ -132,8 +132,8 @@ def test_jobs_beside_a_hung_call_are_rescued_if_the_first_reopening_fails(
     app = site.deploy(concurrency=3)
     socket, busy = BlockingStub(), BlockingStub()
     fetch = app.effect(name="fetch")(lambda: socket())
-    app.handler(name="poll")(lambda _: fetch()).submit(1, id="hung")
-    interrupted = app.handler(name="work")(lambda _: busy()).submit(1, id="interrupted")
+    add_handler(app, "poll", lambda _: fetch()).submit(1, id="hung")
+    interrupted = add_handler(app, "work", lambda _: busy()).submit(1, id="interrupted")
 
     with app.worker():
         try:
@@ -141,7 +141,7 @@ def test_jobs_beside_a_hung_call_are_rescued_if_the_first_reopening_fails(
             busy.wait_until_entered()
             register = Stub(JournalBusyError("journal", 1), intake.register)
             monkeypatch.setattr(intake, "register", register)
-            app.journal._store._environment.closed_reason = "a commit failed"
+            app.journal._store._environment.closed_reason = "a commit failed"  # type: ignore[attr-defined]  # LMDB
             busy.open()
             wait_until(lambda: register.count > 1)
             assert interrupted.result(TIMEOUT_SECONDS) == "proof"

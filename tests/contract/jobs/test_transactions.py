@@ -9,12 +9,12 @@ import pytest
 from journal.cli.postgres import mark_restored
 from journal.errors import JobNotFoundError
 from tests.support.postgres import connect
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub
 
 
 def test_delay_and_labels_go_through_the_outbox(cluster: Site) -> None:
-    work = cluster.app.handler(name="work", labels=lambda name: {"customer": name})(lambda _: None)
+    work = add_handler(cluster.app, "work", lambda _: None, labels=lambda name: {"customer": name})
     with connect(cluster.location) as connection:
         delayed = work.submit("ann", id="a", delay=60, connection=connection)
         others = work.submit_all([("b", "bob"), ("c", "ann")], connection=connection)
@@ -26,7 +26,7 @@ def test_delay_and_labels_go_through_the_outbox(cluster: Site) -> None:
 
 def test_delivery_counts_only_if_its_transaction_commits(cluster: Site) -> None:
     app = cluster.app
-    chat = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(2)])
+    chat = add_handler(app, "chat", lambda _: [app.wait_for("message") for _ in range(2)])
     with connect(cluster.location) as connection:
         job = chat.submit(1, id="a", connection=connection)
         assert job.deliver("message", "first", id="1", connection=connection)
@@ -36,7 +36,7 @@ def test_delivery_counts_only_if_its_transaction_commits(cluster: Site) -> None:
         chat.job("unknown").deliver("message", connection=connection)
     cluster.recover()
     assert status(job) == ("waiting", "message")
-    assert [entry.reason.partition(":")[0] for entry in app.journal.outbox()] == [JobNotFoundError.__name__]
+    assert [str(entry.reason).partition(":")[0] for entry in app.journal.outbox()] == [JobNotFoundError.__name__]
 
     async def deliver() -> None:
         import psycopg
@@ -51,7 +51,7 @@ def test_delivery_counts_only_if_its_transaction_commits(cluster: Site) -> None:
 
 def test_job_enqueues_again_after_a_rollback_and_gets_no_child(cluster: Site) -> None:
     app = cluster.app
-    other = app.handler(name="other")(lambda _: app.wait_for("go"))
+    other = add_handler(app, "other", lambda _: app.wait_for("go"))
     before_commit = Stub(Boom(), None)
 
     @app.handler
@@ -66,7 +66,7 @@ def test_job_enqueues_again_after_a_rollback_and_gets_no_child(cluster: Site) ->
 
 
 def test_enqueueing_for_a_retired_handler_is_refused(cluster: Site) -> None:
-    work: Any = cluster.app.handler(name="work")(lambda _: None)
+    work: Any = add_handler(cluster.app, "work", lambda _: None)
     cluster.admin.retire("work", **BY)
     with connect(cluster.location) as connection, pytest.raises(ValueError, match="is retired"):
         work.submit(1, id="a", connection=connection)
@@ -76,7 +76,7 @@ def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(clu
     mark_restored(cluster.location)
     charge = cluster.effect("charge")
     charge.reconcile(lambda: "found")
-    pay = cluster.app.handler(name="pay")(lambda _: charge())
+    pay = add_handler(cluster.app, "pay", lambda _: charge())
     with connect(cluster.location) as connection:
         old = pay.submit(1, id="old", connection=connection)
         cluster.app.journal.confirm_restored(look_up_for=0)
@@ -89,7 +89,7 @@ def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(clu
 @pytest.mark.parametrize("is_random,reason", [(False, None), (True, "diverged")])
 def test_replay_enqueues_no_second_value(cluster: Site, is_random: bool, reason: str | None) -> None:
     app = cluster.app
-    chat = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(2)]).submit(1, id="a")
+    chat = add_handler(app, "chat", lambda _: [app.wait_for("message") for _ in range(2)]).submit(1, id="a")
 
     @app.handler
     def work(_: int) -> None:
@@ -107,7 +107,7 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
     app = cluster.app
     charge = cluster.effect("charge")
     charge.reconcile(lambda: "found")
-    pay = app.handler(name="pay")(lambda _: charge())
+    pay = add_handler(app, "pay", lambda _: charge())
 
     def submit(order: str) -> None:
         with connect(cluster.location) as connection:
@@ -137,7 +137,7 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
 @pytest.mark.parametrize("method", ["submit", "deliver"])
 def test_replay_that_would_enqueue_another_value_is_parked(cluster: Site, method: str) -> None:
     app = cluster.app
-    other = app.handler(name="other")(lambda _: None)
+    other = add_handler(app, "other", lambda _: None)
     values = Stub("first", "second")
 
     @app.handler

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ from journal.app.worker import dispatcher, services
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.races import Races
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
 
@@ -37,7 +37,7 @@ def eager(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("eager")
 def test_worker_takes_over_the_share_of_a_busy_one(app: App) -> None:
     blocker = BlockingStub()
-    work = app.handler(name="work")(lambda order: blocker() if order == "slow" else None)
+    work = add_handler(app, "work", lambda order: blocker() if order == "slow" else None)
     work.submit("slow", id="slow")
     with app.worker():
         try:
@@ -58,7 +58,7 @@ def test_worker_fires_a_timer_that_the_first_one_has_missed(
 
     fire_timers = services.Services.fire_timers
     monkeypatch.setattr(services.Services, "fire_timers", fire_unless_first)
-    job = app.handler(name="work")(lambda _: app.wait_for("reply", timeout=60, default=None)).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: app.wait_for("reply", timeout=60, default=None)).submit(1, id="a")
     site.recover()
     with app.worker(), app.worker():
         site.clock.advance(61)
@@ -69,7 +69,7 @@ def test_worker_fires_a_timer_that_the_first_one_has_missed(
 @pytest.mark.usefixtures("eager")
 def test_worker_wakes_the_sleeping_jobs_of_a_busy_one(site: Site, app: App) -> None:
     blocker = BlockingStub()
-    work = app.handler(name="work")(lambda order: blocker() if order == "slow" else app.sleep("nap", 60))
+    work = add_handler(app, "work", lambda order: blocker() if order == "slow" else app.sleep("nap", 60))
     jobs = work.submit_all((str(number), number) for number in range(12))
     site.recover()
     work.submit("slow", id="slow")
@@ -86,7 +86,7 @@ def test_worker_wakes_the_sleeping_jobs_of_a_busy_one(site: Site, app: App) -> N
 def test_worker_reads_past_pages_of_cancelled_jobs(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lanes, "PAGE_RECORDS", 1)
     monkeypatch.setattr(lanes, "PAGE_JOBS", 1)
-    work = app.handler(name="work")(lambda order: site.done.append(order))
+    work = add_handler(app, "work", lambda order: site.done.append(order))
     for job in work.submit_all((str(number), number) for number in range(7))[:-1]:
         job.cancel()
     site.recover()
@@ -95,14 +95,14 @@ def test_worker_reads_past_pages_of_cancelled_jobs(site: Site, app: App, monkeyp
 
 
 def test_listing_has_every_page_of_the_backlog(app: App) -> None:
-    app.handler(name="work")(lambda _: None).submit_all((str(number), number) for number in range(300))
+    add_handler(app, "work", lambda _: None).submit_all((str(number), number) for number in range(300))
 
     assert [job.id for job in app.jobs()] == [str(number) for number in range(300)]
 
 
 @pytest.mark.usefixtures("eager")
 def test_worker_looks_for_jobs_again_after_a_failed_read(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    job = app.handler(name="work")(lambda _: app.wait_for("approval")).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: app.wait_for("approval")).submit(1, id="a")
     site.recover()
     job.deliver("approval", "yes")
     survey = Stub(JournalBusyError("journal", 1), Queue._survey_lanes)
@@ -120,7 +120,7 @@ def test_corrupt_row_of_a_handler_is_reported_and_loses_no_job(site: Site, app: 
         return real_get(keys)
 
     for name in ("broken", "healthy"):
-        app.handler(name=name)(lambda order: site.done.append(order)).submit(name, id="a")
+        add_handler(app, name, lambda order: site.done.append(order)).submit(name, id="a")
     real_get = app.journal._store.get
     with pytest.MonkeyPatch.context() as patch, pytest.raises(CorruptRecordError):
         patch.setattr(app.journal._store, "get", get)
@@ -136,7 +136,7 @@ def test_corrupt_timer_is_reported_and_loses_no_job(site: Site, app: App) -> Non
         rows = real_scan(start, end, limit)
         return [replace(row, record=None, problem="bad checksum") if row.key == first.key else row for row in rows]
 
-    jobs = app.handler(name="nap")(lambda seconds: app.sleep("nap", seconds)).submit_all([("1", 10), ("2", 20)])
+    jobs = add_handler(app, "nap", lambda seconds: app.sleep("nap", seconds)).submit_all([("1", 10), ("2", 20)])
     site.recover()
     real_scan = app.journal._store.scan
     (first,) = reading.first_rows(app.journal._store, TIMERS, 1)
@@ -190,7 +190,7 @@ def test_job_whose_end_could_not_be_recorded_runs_again_without_a_failure(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     body = Stub(lambda: break_commits(monkeypatch, app), "done")
-    job = app.handler(name="work")(lambda _: body()).submit(1, id="a")
+    job = add_handler(app, "work", lambda _: body()).submit(1, id="a")
     with pytest.raises(JournalBusyError):
         site.recover()
     monkeypatch.undo()
@@ -206,7 +206,7 @@ def test_cancelled_job_of_a_dead_worker_holds_its_group_for_the_grace_period(
         app = site.deploy()
         charge = app.effect(name="charge", grace=60)(lambda: body())
         charge.reconcile(lambda: raising(NotPerformed())())
-        return app.handler(name="fulfil", ordered_by=lambda _: "ann")(lambda _: charge())
+        return add_handler(app, "fulfil", lambda _: charge(), ordered_by=lambda _: "ann")
 
     release(lambda: break_commits(monkeypatch, site.app)).submit_all([("1", 1), ("2", 2)])
     with pytest.raises(JournalBusyError):
@@ -224,7 +224,7 @@ def test_cancelled_job_of_a_dead_worker_holds_its_group_for_the_grace_period(
 @pytest.mark.usefixtures("eager")
 def test_worker_keeps_checking_a_job_with_an_invalid_operation(app: App) -> None:
     priority = Stub(Boom(), Boom(), Boom(), 1)
-    job = app.handler(name="work", priority=lambda _: priority())(lambda _: "done").submit(1, id="a")
+    job = add_handler(app, "work", lambda _: "done", priority=lambda _: priority()).submit(1, id="a")
 
     with app.worker():
         wait_until(lambda: status(job) == COMPLETED)
@@ -239,7 +239,7 @@ def test_lookup_in_progress_is_not_started_again(site: Site, monkeypatch: pytest
         return "found"
 
     app = site.deploy(concurrency=2)
-    charge = app.effect(name="charge", once_per=lambda order: order, grace=0)(lambda order: 1 / 0)
+    charge: Any = app.effect(name="charge", once_per=lambda order: order, grace=0)(lambda order: 1 / 0)
     charge.reconcile(find)
     with pytest.raises(EffectUnresolvedError):
         charge(1)
@@ -277,7 +277,7 @@ def test_job_whose_end_was_never_sent_to_the_store_runs_again(
 
     @app.handler
     def work(order: int) -> str:
-        return body()
+        return cast("str", body())
 
     job = work.submit(1, id="a")
     with pytest.raises(JournalBusyError):
