@@ -105,7 +105,6 @@ nav:
       - operate/incidents.md
       - operate/back-up.md
       - operate/erase.md
-      - operate/upgrade.md
   - Reference:
       - reference/guarantees.md
       - reference/limits.md

@@ -1,4 +1,4 @@
-"""The stored format. `docs/internals/format.md` says which changes need a migration.
+"""The stored format. `docs/internals/format.md` says which changes are compatible.
 
 records    the structs that stores persist
 answers    the values of `CallRecord.answer` for each kind of call

@@ -67,7 +67,7 @@ def _replacing(stored: LoggedEffectRow | None, effect: LoggedEffectRow) -> Rows:
     rows += rows_of(effect)
     for group, member in zip(groups_of(effect), members(effect), strict=True):
         if member not in old_members:  # An operator who has released the group did not know of this attempt.
-            rows += [(key, None) for key in releases.row_keys(group)]
+            rows.append((releases.list_key(group), None))
     return rows
 
 
@@ -121,17 +121,17 @@ def _has_outlived_its_job(reader: _store.Reader, state: ledger.State, effect: Lo
 def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
     """Combine two readings of the logs, each of which may lack lines. A refusal does not undo a success."""
     earlier, later = sorted(
-        (stored, logged), key=lambda row: (row.position, row.is_overruled, row.was_held, _BY_CAUTION.index(row.outcome))
+        (stored, logged), key=lambda row: (row.position, row.is_overruled, _BY_CAUTION.index(row.outcome))
     )
     outcome = later.outcome
     failure = later.failure
     if earlier.position == later.position:
         failure = failure or earlier.failure
-    is_refusal = outcome == "not-performed" and not later.is_overruled and not later.was_held
+    is_refusal = outcome == "not-performed" and not later.is_overruled
     is_retry = outcome == "started" and not later.is_overruled
     if earlier.outcome == "succeeded" and (is_refusal or is_retry):
         outcome = earlier.outcome
-    stays_open = earlier.may_have_happened and not earlier.was_held and is_refusal and not failure
+    stays_open = earlier.may_have_happened and is_refusal and not failure
     return replace(
         later,
         outcome=outcome,
@@ -141,7 +141,6 @@ def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
         jobs=tuple(sorted({*stored.jobs, *logged.jobs})),
         families=tuple(sorted({*stored.families, *logged.families})),
         has_open_attempt=later.has_open_attempt or stays_open,
-        was_held=later.was_held or (earlier.was_held and is_refusal),
         is_taken=stored.is_taken,
     )
 
@@ -218,8 +217,6 @@ def has_any_ended(reader: _store.Reader, blockers: Sequence[bytes]) -> bool:
             has_ended = row is None
         elif group := releases.group_of(blocker):
             has_ended = blocker in releases.ended_blockers(reader, group)
-        elif blocker.startswith(_store.LOGGED_GROUPS):
-            has_ended = row is not None
         else:
             has_ended = blocker != confirmation_blocker(number)
         if has_ended:

@@ -1,0 +1,145 @@
+"""A journal of an older format is refused, and every value that format 8 allows is read correctly or refused."""
+
+import contextlib
+import gzip
+import shutil
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+import journal
+from journal._codec.log_lines import find_line
+from journal._codec.logged_calls import row_key
+from journal._core.log.tag_declarations import DeclaredTag
+from journal._runtime.handle import is_postgres_url
+from journal.errors import CorruptRecordError, UnsupportedFormatError
+from journal.testing import fast_forward
+from tests.support import cli, rows
+from tests.support.golden import DATA
+from tests.support.postgres import sql
+from tests.support.releases import SCHEMA
+from tests.support.restores import Placed, Shop
+from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
+
+REFUSAL = "found format 7; this version cannot read or migrate an older format; use the build that wrote the journal"
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
+def format_7(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    """Return the location of a journal of format 7."""
+    if request.param == "lmdb":
+        directory = tmp_path / "old"
+        directory.mkdir()
+        shutil.copy(DATA / "format-7" / "data.mdb", directory)
+        return str(directory)
+    url: str = request.getfixturevalue("postgres_url")
+    dump = gzip.decompress((DATA / "format-7" / "dump.sql.gz").read_bytes()).decode()
+    sql(url, dump.replace(SCHEMA, url.rpartition("schema=")[2]))
+    return url
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    with contextlib.ExitStack() as stack:
+        yield Shop(tmp_path, stack, [tmp_path / "restored"])
+
+
+def contents(location: str) -> Any:
+    if not is_postgres_url(location):
+        return Path(location, "data.mdb").read_bytes()
+    routines = "SELECT oid, prosrc FROM pg_proc WHERE pronamespace = current_schema()::regnamespace"
+    return [sorted(sql(location, query)) for query in ("TABLE header", "TABLE log", "TABLE map", routines)]
+
+
+def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -> None:
+    before = contents(format_7)
+    target = tmp_path / "target"
+    calls: list[Callable[[], object]] = [
+        lambda: journal.open(format_7),
+        lambda: journal.open(format_7, readonly=True),
+        lambda: journal.App(format_7).recover(),
+        lambda: journal.verify(format_7),
+        lambda: journal.restore(format_7, target),
+    ]
+    commands = [["status", format_7], ["store", "migrate", format_7], ["store", "move", format_7, str(target)]]
+
+    for call in calls:
+        with pytest.raises(UnsupportedFormatError, match=REFUSAL):
+            call()
+    for command in commands:
+        result = cli.run(*command)
+        assert result.exit_code == 2
+        assert REFUSAL in result.output
+
+    assert contents(format_7) == before
+    assert not (target / "data.mdb").exists()
+
+
+def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop) -> None:
+    shop.lose()
+    shop.j.confirm_restored()
+    was_held = ["k", "not-performed", 2, 0, False, "", [], False, [], True]
+    rows.commit(shop.j, rows=[(row_key("k"), msgspec.msgpack.encode(was_held))])
+
+    with pytest.raises(CorruptRecordError, match="an earlier build has held the call 'k'"):
+        shop.j.run_effect("k", shop.send)
+
+    assert shop.sent == []
+
+
+def test_logs_with_a_call_that_an_earlier_build_held_do_not_confirm_a_restore(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    (log,) = shop.logs
+    lines = log.read_text().replace("effect_accepted", "effect_uncertain")
+    log.write_text(lines.replace("via='run'", "via='reconcile' reason='arguments-changed'"))
+
+    with pytest.raises(ValueError, match="an earlier build has held the call 'k'"):
+        shop.j.confirm_restored(logs=[log])
+
+    restore = shop.j.restored()
+    assert restore is not None
+    assert not restore.confirmed_at
+
+
+def test_descendants_without_a_stored_family_have_that_of_their_first_job(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal.app.context.caller_family", lambda _session: "")
+    app = shop.app
+    ship = app.effect(name="ship")(shop.send)
+
+    def descend(name: str) -> None:
+        if name.count("+") < 2:
+            child.submit(f"{name}+", id=f"{name}+")
+        ship(name)
+
+    child = app.handler(name="child")(descend)
+    app.reaction(Placed, name="react")(lambda _event: descend("reaction"))
+    app.recover()
+
+    child.submit("job", id="job")
+    shop.j.append("orders", Placed(), op_id="1")
+    fast_forward(app, shop.clock)
+
+    intents = [line for line in shop.logs[0].read_text().splitlines() if line.startswith("effect_intended")]
+    families = Counter(find_line(line, ())["effect_family"] for line in intents)
+    assert list(families.values()) == [3, 3]
+
+
+def test_writer_notices_an_upcast_that_a_required_tag_does_not_mark(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(DeclaredTag, "stored_names", property(lambda tag: sorted(tag.class_names | tag.upcast_keys)))
+        with journal.open(tmp_path, **lowercasing("Registered")) as j:
+            j.execute(register, "1", "ann", key="1")
+
+    with journal.open(tmp_path, **CASE_SENSITIVE["tagged struct"].options) as j:
+        j.append("users", Registered("Bob"), op_id="1")
+
+    with journal.open(tmp_path, **lowercasing("Registered")) as j:
+        check_taken(j, "bob")
