@@ -15,6 +15,7 @@ import journal
 from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
 from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
+from tests.support.cli import run
 from tests.support.journals import accept
 from tests.support.postgres import Cluster, connect, free_port, sql
 from tests.support.threads import wait_until
@@ -211,6 +212,18 @@ def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], 
 
     for url in (direct, scripted):
         journal.open(url, create=False).close()
+
+
+def test_script_does_not_change_an_existing_journal(postgres_url: str) -> None:
+    with journal.open(postgres_url) as j:
+        j.append("orders", "book", op_id="1")
+    script = run("store", "migrate", postgres_url, "--sql").stdout
+
+    with pytest.raises(Exception, match="already exists"):
+        sql(postgres_url, script)
+
+    with journal.open(postgres_url) as j:
+        assert [event.data for event in j.read()] == ["book"]
 
 
 def test_connection_factory_is_used_again_after_a_disconnect(postgres_url: str) -> None:
