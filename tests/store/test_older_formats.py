@@ -5,6 +5,7 @@ import gzip
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +16,10 @@ import journal
 from journal._codec.log_lines import find_line
 from journal._codec.logged_calls import row_key
 from journal._core.log.tag_declarations import DeclaredTag
+from journal._format.records import SnapshotRow
 from journal._runtime.handle import is_postgres_url
-from journal.errors import CorruptRecordError, UnsupportedFormatError
+from journal.admin import Admin
+from journal.errors import CorruptRecordError, JobConflictError, UnsupportedFormatError
 from journal.testing import fast_forward
 from tests.support import cli, rows
 from tests.support.golden import DATA
@@ -77,6 +80,52 @@ def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -
 
     assert contents(format_7) == before
     assert not (target / "data.mdb").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_schema_whose_header_has_no_format_is_refused(postgres_url: str) -> None:
+    journal.open(postgres_url).close()
+    sql(postgres_url, "ALTER TABLE header DROP format_version, DROP level")
+
+    with pytest.raises(UnsupportedFormatError, match="found format 3; this version cannot read"):
+        journal.open(postgres_url)
+
+
+def test_json_from_a_hook_is_stored_without_outer_spaces(tmp_path: Path) -> None:
+    hooks: dict[str, Any] = {
+        "enc_hook": lambda value: msgspec.Raw(f' "{value}"\n'),
+        "dec_hook": lambda cls, text: cls(text),
+    }
+    with journal.open(tmp_path, events=Fraction, **hooks) as j:
+        j.append("shares", Fraction(1, 3), op_id="1")
+
+    assert b',"1/3",' in (tmp_path / "data.mdb").read_bytes()
+
+
+def test_stored_payload_with_outer_spaces_is_verified_and_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with journal.open(tmp_path / "journal") as j:
+        with monkeypatch.context() as patch:
+            patch.setattr("journal._core.log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
+            j.append_all("numbers", [("1", [1, False, 1])])
+        assert b" [1,false,1] \n" in (tmp_path / "journal" / "data.mdb").read_bytes()
+
+        j.backup(tmp_path / "backup")
+
+        assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
+        assert j.append("numbers", [1, False, 1], op_id="1").repeated
+
+
+def test_job_whose_input_is_part_of_a_state_is_not_erased_alone(shop: Shop) -> None:
+    shop.app.handler(name="greet")(shop.send).submit("Ann", id="1")
+    shop.app.recover()
+    state = SnapshotRow(epoch=1, sequence=1, position=1, version=1, state=b'["Ann"]', schema_hash=b"")
+    rows.save_snapshot(shop.j, state, "greet")
+
+    with pytest.raises(JobConflictError, match="erase the whole stream"):
+        Admin(shop.j).erase("greet", "1", actor="ann", reason="asked")
 
 
 def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop) -> None:
