@@ -331,7 +331,7 @@ def test_job_is_not_claimed_before_a_step_that_may_find_a_more_urgent_one(shop: 
         job = sleepy.submit(id="later", delay=30 if step == "timer" else None)
         wait_until(lambda: job.info().position and job.info().status == "waiting")
         queue = worker._services.queue
-        wait_until(lambda: not queue.is_stale and queue._head == app.journal.head())
+        wait_until(lambda: not queue.is_stale and queue.head == app.journal.head())
         actions = {"survey": queue.invalidate, "intake": lambda: urgent.submit(Placed(), id="now")}
         races.before(*AFTER_READS, actions.get(step, lambda: shop.site.clock.advance(30)))
         shop.place("a")
@@ -374,7 +374,7 @@ def test_several_jobs_are_claimed_directly_only_by_a_lone_worker(shop: Shop) -> 
         shop.place_together("a", "b")
         shop.wait_until_recorded("completed a", "completed b")
         with shop.app.worker():
-            wait_until(lambda: all(len(each._services.queue._workers) == 2 for each in worker._opener.workers))
+            wait_until(lambda: all(len(each._services.queue.lanes.workers) == 2 for each in worker._opener.workers))
             shop.place_together("c", "d")
             shop.wait_until_recorded("completed c", "completed d")
 
@@ -491,7 +491,7 @@ def test_job_whose_claim_was_lost_in_a_failover_is_not_skipped(
         is_promoted.set()
 
     with shop.working() as worker:
-        wait_until(lambda: worker._services.queue._head == j.head())
+        wait_until(lambda: worker._services.queue.head == j.head())
         races.before(*AFTER_READS, fail_over)
         shop.place("b")
         wait_for(is_promoted)
@@ -513,7 +513,7 @@ def test_job_is_not_claimed_directly_if_a_crash_has_lost_what_the_worker_read_of
     with shop.app.worker():
         worker: Any = next(iter(shop.app._opener.workers))
         wait_until(lambda: worker._lingering)
-        races.before(*AFTER_READS, lambda: worker._services.queue._lanes["mail"][b""].basis.add(lost_state))
+        races.before(*AFTER_READS, lambda: worker._services.queue.lanes.backlog("mail").basis.add(lost_state))
         shop.place("b")
         shop.wait_until_recorded("running b")
 

@@ -14,7 +14,7 @@ from journal import App, EffectFailedError, NotPerformed, Retry
 from journal._core.jobs.changes import cancelling
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.queue import intake
-from journal._core.jobs.queue.claims import Queue
+from journal._core.jobs.queue.claims import Claimer
 from journal._core.jobs.running import calls, path as path_checks, waits
 from journal._core.jobs.running.calls import EffectInJob
 from journal._core.jobs.services import timers
@@ -118,7 +118,7 @@ def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) 
 def test_handler_that_is_retired_during_a_recovery_runs_no_job(site: Site, app: App, races: Races) -> None:
     mail = site.effect("mail")
     add_handler(app, "remind", lambda _: mail()).submit(1, id="a")
-    races.before(Queue, "claim", lambda: site.admin.retire("remind", **BY))
+    races.before(Claimer, "claim", lambda: site.admin.retire("remind", **BY))
 
     assert (site.recover().completed, site.done) == (0, [])
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
-from journal._core.jobs.queue import claims, lanes
+from journal._core.jobs.queue import lane_table, lanes
 from journal.app.worker import services
 from tests.support.keys import key_in_job
 from tests.support.service import BY, COMPLETED, Site, add_handler, error_of, status
@@ -330,7 +330,7 @@ def test_handlers_take_turns_beyond_the_first_page_of_ready_jobs(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "POLL_SECONDS", 3600)
-    for module in (lanes, claims):
+    for module in (lanes, lane_table):
         monkeypatch.setattr(module, "PAGE_JOBS", 2)
 
     @app.handler

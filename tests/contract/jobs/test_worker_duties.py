@@ -14,7 +14,8 @@ import journal
 from journal import App, EffectUnresolvedError, NotPerformed
 from journal._core.jobs.model import reading
 from journal._core.jobs.queue import lanes
-from journal._core.jobs.queue.claims import Queue
+from journal._core.jobs.queue.lane_table import LaneTable
+from journal._core.jobs.queue.view import Queue
 from journal._core.jobs.services import lookups
 from journal._format.job_index import TIMERS
 from journal.app.worker import dispatcher, services
@@ -54,7 +55,7 @@ def test_worker_fires_a_timer_that_the_first_one_has_missed(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fire_unless_first(self: services.Services) -> bool:
-        return self.queue.worker != min(self.queue._workers, default=self.queue.worker) and fire_timers(self)
+        return not self.queue.due.is_first_worker and fire_timers(self)
 
     fire_timers = services.Services.fire_timers
     monkeypatch.setattr(services.Services, "fire_timers", fire_unless_first)
@@ -105,8 +106,8 @@ def test_worker_looks_for_jobs_again_after_a_failed_read(site: Site, app: App, m
     job = add_handler(app, "work", lambda _: app.wait_for("approval")).submit(1, id="a")
     site.recover()
     job.deliver("approval", "yes")
-    survey = Stub(JournalBusyError("journal", 1), Queue._survey_lanes)
-    monkeypatch.setattr(Queue, "_survey_lanes", lambda *arguments: survey(*arguments))
+    survey = Stub(JournalBusyError("journal", 1), LaneTable.replace_ready)
+    monkeypatch.setattr(LaneTable, "replace_ready", lambda *arguments: survey(*arguments))
 
     with app.worker():
         assert job.result(TIMEOUT_SECONDS) == "yes"
@@ -273,7 +274,7 @@ def test_worker_adds_a_tick_that_a_pause_has_held_back(site: Site, app: App) -> 
 def test_job_whose_end_was_never_sent_to_the_store_runs_again(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    body = Stub(lambda: monkeypatch.setattr(Queue, "_read_submitted", Stub(JournalBusyError("journal", 1))), "done")
+    body = Stub(lambda: monkeypatch.setattr(Queue, "take_submitted", Stub(JournalBusyError("journal", 1))), "done")
 
     @app.handler
     def work(order: int) -> str:

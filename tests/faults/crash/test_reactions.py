@@ -58,7 +58,7 @@ def serve(workspace: Workspace, orders: tuple[str, ...] = ORDERS) -> None:
     vars(dispatcher)["LINGER_SECONDS"] = 3600
     with service(workspace) as (app, _), app.worker():
         worker: Any = next(iter(app._opener.workers))
-        wait_until(lambda: worker._services.queue._head)  # The first survey allows direct claims.
+        wait_until(lambda: worker._services.queue.head)  # The first survey allows direct claims.
         for order in orders:
             app.journal.append("orders", Placed(), op_id=order)
             wait_until(partial(provider(workspace).deliveries, order))

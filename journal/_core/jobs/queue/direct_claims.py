@@ -16,10 +16,53 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.states import combine
 from journal._core.jobs.queue import intake
+from journal._core.jobs.queue.lanes import Backlog
 from journal._core.jobs.queue.relay import RelayWrite
+from journal._core.jobs.queue.view import Queue
+from journal._core.log.streams import REACTION_PREFIX
 from journal._format import job_index as keys
 from journal._format.records import OperationRecord
 from journal._store import Decision, DecisionCache, ExpectedPositions, Reader, Row, Write
+
+
+def plan(app: AppContext, queue: Queue, relayed: RelayWrite, slots: int, now: int) -> DirectClaim | None:
+    """Return the claim of the relay's new jobs, if the worker's next round would claim them all with `slots`."""
+    if not 0 < relayed.job_count <= slots:
+        return None
+    has_several_for_one_reaction = relayed.job_count > len(relayed.ends)
+    if has_several_for_one_reaction and len(queue.lanes.workers) > 1:  # The other workers get their shares.
+        return None
+    handlers: dict[str, HandlerSpec] = {}
+    basis: store.Basis = set()
+    for stream, end in relayed.ends.items():
+        handler = queue.handlers[stream.removeprefix(REACTION_PREFIX)]
+        backlog = queue.lanes.backlog(handler.name)
+        if _is_free_to_start(queue, handler) and _has_recorded(backlog, end.backlog_position, basis):
+            handlers[stream] = handler
+    claim = DirectClaim(app, relayed, basis, now)
+    return claim if handlers and claim.add_all(handlers) else None
+
+
+def _is_free_to_start(queue: Queue, handler: HandlerSpec) -> bool:
+    """Return whether a new job of a handler needs only a slot, and its group to be free."""
+    if handler.limits or handler.debounce is not None or handler.name in queue.paused:
+        return False
+    may_miss_higher_priority = handler.priority is not None and queue.is_stale
+    return not may_miss_higher_priority
+
+
+def _has_recorded(backlog: Backlog | None, position: int, basis: store.Basis) -> bool:
+    """Return whether every job in a handler's backlog has a record.
+
+    `position` is that of the last job, or 0 if the backlog is empty. The states of the log on which the answer depends
+    are added to `basis`.
+    """
+    if not position:
+        return True
+    if backlog is not None and backlog.is_recorded_through(position):  # Only the saved cursor is behind.
+        basis.update(backlog.basis)
+        return True
+    return False
 
 
 class DirectClaim:
