@@ -41,7 +41,8 @@ class Branch:
         """Note that no code will get the branch's result. A thread still runs on."""
         self._is_discarded = True
         if self._last is not None:
-            Execution.hide(*self._last)
+            execution, open_call = self._last
+            execution.cancelled_calls.hide(open_call)
         for child in self._children:
             child.discard()
 
@@ -52,7 +53,7 @@ class Branch:
         if self._last is not None:
             execution, open_call = self._last
             if open_call.is_protected and open_call in execution.replay.open_calls:
-                execution.hide(open_call)
+                execution.cancelled_calls.hide(open_call)
         for child in self._children:
             child.discard_deferred()
 

@@ -32,7 +32,7 @@ One job, from start to end:
 1. `running.submissions` appends the job's input. The job now exists without a record, in its handler's *backlog*.
 2. If the handler has `ordered_by` or `priority`, `queue.intake` records the job, in `READY` or behind others.
 3. `queue.choosing` takes the job from `READY` or from the backlog, and `queue.claims` *claims* it: it is in `CLAIMS`.
-4. A `running.execution` loads the job's history and the handler runs. The other modules of `running` record
+4. `running.lifecycle` loads the job's history and the handler runs. The other modules of `running` record
    each of its calls in `CALLS`. Each of those commits conflicts unless the claim is still the job's last record, so no
    effect starts after a cancellation or a takeover.
 5. The handler has to wait. `changes.endings` ends the execution, which puts the job into `TIMERS` and `WAITERS`.

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.running import branches, execution, path as path_checks
+from journal._core.jobs.running import branches, path as path_checks, withholding
 from journal.app import decorators
 from journal.app.worker import runner
 from tests.support.service import Site
@@ -36,5 +36,5 @@ def app(site: Site) -> App:
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the second for which an execution waits for its branches. Use it only if that wait has to expire."""
-    for module in (decorators, execution, branches, path_checks, runner):
+    for module in (decorators, withholding, branches, path_checks, runner):
         monkeypatch.setattr(module, "QUIET_SECONDS", 0.05)

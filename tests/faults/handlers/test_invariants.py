@@ -8,7 +8,7 @@ import pytest
 
 from journal import App
 from journal._core.jobs.running.branches import OpenCall
-from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.withholding import Withholder
 from tests.faults.handlers import invariants
 
 
@@ -49,7 +49,7 @@ def test_correct_replay_has_no_violation(tmp_path: Path) -> None:
 
 
 def test_call_that_is_not_withheld_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Execution, "_withhold", lambda *_: ())
+    monkeypatch.setattr(Withholder, "withhold", lambda *_: ())
 
     assert replay_cancelled_step(tmp_path) == ["job 1: quote was not withheld"]
 

@@ -1,9 +1,12 @@
 """One execution of a handler, and the calls that it makes. Start with docs/internals/replay.md.
 
     execution    the state that the calls of one execution share, and the ways in which it can end
+    lifecycle    what it does before and after the handler runs; `handing_over` may pass the job to another worker
     uses         the things that an execution counts
     history      what earlier executions have recorded
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
+    ordering     gives each outcome its place in that order
+    withholding  notes the calls that the handler cancels, and holds them back in a replay
     matching     gives each call of an effect or step its key, and finds the recorded call that it repeats
     path         parks a job whose replay has left that path
     cancellation chooses the call that raises `Cancelled`

@@ -51,7 +51,7 @@ class RecordedAction:
         if message is not None:
             path.append(message.name)
             message_id, value_hash = message.id or "", digest(message.value or b"")
-        number = execution.count_use(("action", kind, tuple(path), message_id))
+        number = execution.uses.add(("action", kind, tuple(path), message_id))
         key = encode_key((*path, message_id, number))
         self._call = execution.new_call(open_call, kind, key, "/".join(path), value_hash=value_hash)
 
@@ -115,7 +115,7 @@ class RecordedAction:
         if execution.history.record_of(call) is None:
             yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
         open_call.protect()
-        yield from execution.take_turn(open_call, call)
+        yield from execution.order.take_turn(open_call, call)
 
     def _check_value(self) -> Steps[None]:
         """Park the job if it has delivered another value under this ID. A new field with a default is no change."""

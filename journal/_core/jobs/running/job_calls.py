@@ -65,5 +65,5 @@ class CallInJob(BaseCall[C]):
         yield from self.execution.reach(self.open_call, self.record)
         yield from check_cancelled(self.execution, self.open_call, self.record)
         yield from check_call(self.execution, self.open_call, self.spec, self.record, self._identity)
-        yield from self.execution.take_turn(self.open_call, self.record)
+        yield from self.execution.order.take_turn(self.open_call, self.record)
         return (yield from self.recorder.pinning_pruned(self.record, result))

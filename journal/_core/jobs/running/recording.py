@@ -249,8 +249,15 @@ class JobRecorder(Recorder):
         guards = {index_keys(outcome.record)[0]: outcome.position}
         return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
 
+    def save_notes_before(self, open_call: OpenCall) -> Steps[None]:
+        """Store the failures and cancellations that the handler had seen when it made a call."""
+        current = self.notes.copy().values()
+        # A task that the handler cancelled just before this call has only ended since.
+        notes = [note for note in current if note in open_call.notes or "cancelled_after" in note.fields]
+        return self.save_notes(open_call, notes)
+
     def save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
-        """Store what the handler had seen when it made a call. One branch at a time does so for all."""
+        """Store some notes on behalf of a call. One branch at a time does so for all."""
         while unsaved := [note for note in notes if self.notes.get(call_id(note.call)) is note]:
             if self._saving.setdefault("saver", open_call) is not open_call:
                 yield Pause(math.inf)

@@ -23,7 +23,7 @@ class StepInJob(CallInJob[StepCall]):
 
     def run(self) -> Steps[Any]:
         """Return the step's result."""
-        is_first = self.execution.count_use(call_id(self.record)) == 0
+        is_first = self.execution.uses.add(call_id(self.record)) == 0
         return self.in_turn(partial(self._result, is_first))
 
     def _result(self, is_first: bool) -> Steps[Any]:
@@ -38,7 +38,7 @@ class StepInJob(CallInJob[StepCall]):
             result = yield from self._reach_result(is_new=known is None and is_first and not self.spec.is_keyed)
         if not (is_replay and is_first):  # With `once_per`, the key alone identifies a replayed call.
             self.call.check_request(result)
-        execution.note_seen(result.position)
+        execution.order.note_seen(result.position)
         try:
             return self.call.value(result)
         except TypeError as error:
@@ -94,7 +94,7 @@ class StepInJob(CallInJob[StepCall]):
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""
         row = self.execution.history.calls[call_id(self.record)]
         if not row.record.seen_outcome:
-            position = self.execution.note_seen(row.position)
+            position = self.execution.order.note_seen(row.position)
             self.recorder.pin(self.record, "failed", row.record.error, position)
         return errors.EffectFailedError(self.call.key, row.record.error or "", is_final=True)
 
@@ -116,7 +116,7 @@ class StepInJob(CallInJob[StepCall]):
         fields: dict[str, Any] = {"runs": 0, "error": None, "nested_error": self.open_call.nested_error}
         result = yield from self.recorder.record(self.record, write, **(self.budget.counted() | fields))
         if self.spec.limits and isinstance(result, Receipt):  # Their release may take another commit.
-            self.execution.keep_place(self.open_call, self.record)
+            self.execution.order.keep_place(self.open_call, self.record)
         return result
 
     def may_cancel(self) -> bool:

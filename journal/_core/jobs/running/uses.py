@@ -1,9 +1,11 @@
-"""The keys of `Execution.uses`, which counts what the handler does in one execution.
+"""Counts what the handler does in one execution.
 
 Many of the counts become part of a stored key, so every replay has to count in the same way.
 """
 
-from typing import Literal
+from collections import Counter
+from contextlib import AbstractContextManager
+from typing import Any, Literal
 
 from journal._core.jobs.running.branches import CallId
 from journal._format.records import CallKind
@@ -35,3 +37,24 @@ UseKey = (
     # The calls that were ready to raise `Cancelled`.
     | tuple[Literal["raises_cancelled"]]
 )
+
+
+class Uses:
+    """How often each call, or each name of a wait, was used in one execution. Threads may share it."""
+
+    def __init__(self, lock: AbstractContextManager[Any]) -> None:
+        self._lock = lock
+        self._counts: Counter[UseKey] = Counter()
+
+    def add(self, name: UseKey) -> int:
+        """Count a use, and return the number of earlier ones."""
+        with self._lock:
+            earlier = self._counts[name]
+            self._counts[name] = earlier + 1
+            return earlier
+
+    def __getitem__(self, name: UseKey) -> int:
+        return self._counts[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._counts
