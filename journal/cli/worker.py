@@ -25,6 +25,7 @@ from journal.cli.common import (
     print_json,
     print_line,
     print_report,
+    warn,
 )
 from journal.cli.progress import progress
 from journal.values import Finding
@@ -158,8 +159,10 @@ def import_app(target: str) -> App:
     if not all(part.isidentifier() for part in [*module.split("."), attribute]):
         fail(f"{target!r} is not of the form MODULE:APP; for `app` in shop/tasks.py, pass shop.tasks:app")
     directory = str(Path.cwd())
-    with handle_errors():
+    try:
         check_recovery_in(directory)
+    except ImportError as error:  # This matters only if the app imports that module, and would get the library's.
+        warn(str(error))
     sys.path.insert(0, directory)
     try:
         app = getattr(importlib.import_module(module), attribute, None)

@@ -50,6 +50,16 @@ def test_own_recovery_that_imports_journal_is_named_and_runs_once(tmp_path: Path
     assert done.stdout == "refunded every order\n"
 
 
+def test_command_only_warns_of_a_script_that_the_app_does_not_import(tmp_path: Path) -> None:
+    (tmp_path / "recovery.py").write_text(ACTING_SCRIPT)
+    (tmp_path / "shop.py").write_text("import journal; journal.open('j').close(); app = journal.App('j')")
+
+    done = python(tmp_path, *COMMAND, "check", "shop:app")
+
+    assert done.returncode == 0
+    assert advice_for(tmp_path / "recovery.py") in done.stderr
+
+
 def test_directory_that_is_not_a_package_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "recovery").mkdir()
     (tmp_path / "recovery" / "refund.py").write_text(ACTING_SCRIPT)
