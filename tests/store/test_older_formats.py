@@ -128,7 +128,7 @@ def test_job_whose_input_is_part_of_a_state_is_not_erased_alone(shop: Shop) -> N
         Admin(shop.j).erase("greet", "1", actor="ann", reason="asked")
 
 
-def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop) -> None:
+def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop, tmp_path: Path) -> None:
     shop.lose()
     shop.j.confirm_restored()
     was_held = ["k", "not-performed", 2, 0, False, "", [], False, [], True]
@@ -138,6 +138,8 @@ def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop) -> None:
         shop.j.run_effect("k", shop.send)
 
     assert shop.sent == []
+    shop.j.backup(tmp_path / "copy")
+    assert list(shop.j.verify()) == []
 
 
 def test_logs_with_a_call_that_an_earlier_build_held_do_not_confirm_a_restore(shop: Shop) -> None:

@@ -25,7 +25,7 @@ from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Read, Steps
 from journal._format.job_index import CALLERS, callee_key
 from journal._format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, VIA_RESOLVE, VIA_RUN, LoggedEffectRow
-from journal.errors import Key
+from journal.errors import CorruptRecordError, Key
 
 _BY_CAUTION: Final = ("not-performed", "started", "succeeded")
 """If two readings of the logs end with the same line but disagree, the outcome that comes later here applies."""
@@ -47,7 +47,7 @@ def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -
         is_known = False
         for row in related[logged.key]:
             if row.key.startswith(_store.LOGGED_EFFECTS):
-                stored = _store.decode_row(row, LoggedEffectRow)
+                stored = decode(row)
                 effect = _merge(stored, logged)
             elif row.key.startswith(_store.PRUNED):
                 is_known = True
@@ -224,6 +224,15 @@ def has_any_ended(reader: _store.Reader, blockers: Sequence[bytes]) -> bool:
     return False
 
 
+def decode(row: _store.Row) -> LoggedEffectRow:
+    """Decode a logged call in order to decide on an effect. Raise `CorruptRecordError` if it cannot be used."""
+    effect = _store.decode_row(row, LoggedEffectRow)
+    if effect.was_held:  # The row stands for a call with an unknown key, which a decision could repeat.
+        reason = f"an earlier build has held the call {effect.key!r}"
+        raise CorruptRecordError(None, reason, advice="decide that call with the build that held it")
+    return effect
+
+
 def read_row(reader: _store.Reader, key: Key) -> LoggedEffectRow | None:
     """Return the row of an effect, or `None` if it has none."""
     return _store.read_value(reader, row_key(key_text(key)), LoggedEffectRow)
@@ -238,6 +247,6 @@ def read_group(
     prefix_bytes = len(group + _store.pack_u64(0))
     while batch := list(islice(scanned, page)):
         for row in filter(None, reader.get([member.key[prefix_bytes:] for member in batch])):
-            effect = _store.decode_row(row, LoggedEffectRow)
+            effect = decode(row)
             if effect.may_have_happened and effect.position > after:
                 yield effect
