@@ -19,8 +19,17 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._codec.keys import key_text, keys_with_text
-from journal._codec.logged_calls import PRESENT, family_group, groups_of, job_group, jobs_of, members, row_key, rows_of
 from journal._core.effects import ledger, releases
+from journal._core.effects.logged_calls import (
+    PRESENT,
+    family_group,
+    groups_of,
+    job_group,
+    jobs_of,
+    members,
+    row_key,
+    rows_of,
+)
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Read, Steps
 from journal._format.job_index import CALLERS, callee_key

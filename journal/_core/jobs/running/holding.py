@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from journal._codec import logged_calls
 from journal._codec.keys import decode_key
-from journal._core.effects import holds
+from journal._core.effects import holds, logged_calls
 from journal._core.effects.calls import EffectCall
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import OpenCall, Wait
