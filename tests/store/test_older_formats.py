@@ -28,7 +28,7 @@ from tests.support.releases import SCHEMA
 from tests.support.restores import Placed, Shop
 from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
 
-REFUSAL = "found format 7; this version cannot read or migrate an older format; use the build that wrote the journal"
+REFUSAL = "found format 7; this version cannot read or migrate an older format; the changelog names a build that can"
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
