@@ -52,7 +52,6 @@ SAME_ON_BOTH_STORES = (
     "log/test_async_state.py",
     "log/test_plain_class.py",
     "log/test_upcast.py",
-    "recovery/test_recover.py",
     "test_arguments.py",
     "test_durations.py",
     "test_values.py",
@@ -154,6 +153,8 @@ def repeats_other_variants(item: pytest.Item) -> bool:
     is_async = "async" in (parameters.get("facade"), parameters.get("deploy"))
     is_on_postgres = parameters.get("path") == "postgres"
     file = item.nodeid.removeprefix("tests/contract/")
+    if is_on_postgres and item.get_closest_marker("invalid_input"):
+        return True
     if is_async and is_on_postgres:
         return not file.startswith(ASYNC_DIFFERS_ON_POSTGRES)
     if is_async:

@@ -206,6 +206,7 @@ OUTER: dict[str, Callable[[Journal, Callable[..., Any]], Any]] = {
 
 @pytest.mark.parametrize("method", OUTER)
 @pytest.mark.parametrize("depth", ["directly", "in another run", "in the same context"])
+@pytest.mark.invalid_input
 def test_reentrant_call_from_run_raises(j: Journal, method: str, depth: str) -> None:
     errors: list[BaseException] = []
 

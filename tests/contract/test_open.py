@@ -168,6 +168,7 @@ METHODS: dict[str, Callable[[Journal], Any]] = {
 
 
 @pytest.mark.parametrize("name", METHODS)
+@pytest.mark.invalid_input
 def test_methods_raise_after_close(j: Journal, name: str) -> None:
     j.append("s", 1, op_id="1")
     accept(j, "k")
@@ -327,6 +328,7 @@ async def _coroutine(*_: object) -> None:
 
 @pytest.mark.parametrize("function", [_coroutine, functools.partial(_coroutine, 1)], ids=["plain", "partial"])
 @pytest.mark.parametrize("given", ["run", "reconcile", "run_effect", "step", "recover"])
+@pytest.mark.invalid_input
 def test_coroutine_function_is_rejected_before_anything_is_written(
     path: Path, given: str, function: Callable[..., Any]
 ) -> None:
@@ -351,6 +353,7 @@ def test_coroutine_function_is_rejected_before_anything_is_written(
 
 @pytest.mark.parametrize("given", ["run", "reconcile", "run_effect", "step", "recover", "recover several"])
 @pytest.mark.parametrize("style", ["threads", "tasks"])
+@pytest.mark.invalid_input
 def test_callback_with_wrong_signature_is_rejected_before_writing(path: Path, style: str, given: str) -> None:
     """Otherwise an invalid `reconcile` would go unnoticed until after a crash."""
     run = unused()

@@ -72,6 +72,7 @@ def test_secrets_stay_out_of_errors_logs_and_records(open_journal: Callable[...,
 
 
 @pytest.mark.parametrize("time", [1.5, True, -1, 2**63])
+@pytest.mark.invalid_input
 def test_invalid_clock_writes_nothing(j: Journal, clock: Clock, time: Any) -> None:
     clock.now = time
 

@@ -75,6 +75,7 @@ def test_lookup_that_needs_an_excluded_argument_waits_for_the_next_call(service:
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
+@pytest.mark.invalid_input
 def test_unstorable_argument_is_rejected_before_any_write(service: Service, kind: str) -> None:
     with pytest.raises(TypeError, match="exclude="):
         service.finish(getattr(service, kind)(unused(), once_per=lambda: 1)(object()))

@@ -99,6 +99,7 @@ def test_wrong_number_of_inputs_is_refused(app: App) -> None:
         (dict[str, tuple[str, int]], OrderedDict(a=("b", HTTPStatus.OK)), {"a": ("b", 200)}),
     ],
 )
+@pytest.mark.invalid_input
 def test_argument_that_fits_its_annotation_is_accepted(
     service: Service, annotation: Any, value: Any, received: Any
 ) -> None:

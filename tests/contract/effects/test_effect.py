@@ -256,6 +256,7 @@ def test_found_accepts_any_proof_including_none(j: Journal, proof: Any) -> None:
 
 
 @pytest.mark.parametrize("answer", [False, True, 0, 0.0, "", b"", [], (), {}], ids=repr)
+@pytest.mark.invalid_input
 def test_ambiguous_reconcile_answer_records_nothing(j: Journal, answer: Any) -> None:
     leave_open(j, "k")
 
@@ -406,6 +407,7 @@ def test_returned_future_is_rejected(j: Journal) -> None:
 
 @pytest.mark.parametrize("wrap", [lambda proof: proof, Found], ids=["plain", "found"])
 @pytest.mark.parametrize("name", INVALID_PROOFS)
+@pytest.mark.invalid_input
 def test_unserializable_proof_from_reconcile_leaves_intent_open(
     j: Journal, name: str, wrap: Callable[[Any], Any]
 ) -> None:
@@ -480,6 +482,7 @@ def test_base_exception_from_reconcile_propagates(j: Journal, interrupt: BaseExc
 
 @pytest.mark.parametrize("timeout", [0, -1, 0.0, float("nan"), float("inf"), float("-inf")], ids=repr)
 @pytest.mark.parametrize("settled", [True, False], ids=["settled", "new"])
+@pytest.mark.invalid_input
 def test_reconcile_timeout_must_be_positive_and_finite(j: Journal, timeout: float, settled: bool) -> None:
     if settled:
         accept(j, "k")

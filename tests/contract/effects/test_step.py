@@ -49,6 +49,7 @@ def test_body_that_raises_records_nothing(j: Journal, error: BaseException) -> N
     [float("nan"), (1, 2), {1}, {1: 2}, object(), "x" * (16 * 1024 * 1024 + 1), "\udcff"],
     ids=["nan", "tuple", "set", "int key", "object", "too large", "surrogate"],
 )
+@pytest.mark.invalid_input
 def test_unserializable_result_raises_type_error(j: Journal, result: Any) -> None:
     with pytest.raises(TypeError):
         j.step("k", lambda: result)

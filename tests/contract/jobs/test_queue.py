@@ -143,6 +143,7 @@ def test_failing_function_parks_only_its_job_until_it_is_fixed(site: Site, optio
 
 
 @pytest.mark.parametrize("priority", [2**63, -(2**63)])
+@pytest.mark.invalid_input
 def test_priority_must_be_in_range(site: Site, priority: int) -> None:
     (job,) = submit_each(recording(site, priority=lambda number: number), priority)
     site.recover()

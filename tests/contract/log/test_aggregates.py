@@ -136,6 +136,7 @@ def test_event_of_another_aggregate_is_rejected(open_journal: Open) -> None:
         ({"state": replace(TOTALS, events=[Paid])}, TypeError, "events must be a class"),
     ],
 )
+@pytest.mark.invalid_input
 def test_invalid_reducers_are_rejected(open_journal: Open, options: Any, error: type[Exception], message: str) -> None:
     with pytest.raises(error, match=message):
         open_journal(**options)

@@ -264,6 +264,7 @@ def test_name_at_byte_limit_is_accepted(j: Journal, name: str, character: str) -
 
 @pytest.mark.parametrize("character", ["x", "é", "😀"])
 @pytest.mark.parametrize("name", MAX_NAME_BYTES)
+@pytest.mark.invalid_input
 def test_name_over_byte_limit_is_rejected(j: Journal, name: str, character: str) -> None:
     with pytest.raises(ValueError):
         append_named(j, **{name: character * (MAX_NAME_BYTES[name] // len(character.encode()) + 1)})
@@ -272,6 +273,7 @@ def test_name_over_byte_limit_is_rejected(j: Journal, name: str, character: str)
 
 
 @pytest.mark.parametrize("name", ["stream", "op_id"])
+@pytest.mark.invalid_input
 def test_empty_name_is_rejected(j: Journal, name: str) -> None:
     with pytest.raises(ValueError):
         append_named(j, **{name: ""})
@@ -280,6 +282,7 @@ def test_empty_name_is_rejected(j: Journal, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", MAX_NAME_BYTES)
+@pytest.mark.invalid_input
 def test_name_with_lone_surrogate_is_rejected(j: Journal, name: str) -> None:
     with pytest.raises(ValueError):
         append_named(j, **{name: "a\ud800"})
@@ -289,6 +292,7 @@ def test_name_with_lone_surrogate_is_rejected(j: Journal, name: str) -> None:
 
 @pytest.mark.parametrize("value", [None, 1, b"s", ("s",)], ids=repr)
 @pytest.mark.parametrize("name", MAX_NAME_BYTES)
+@pytest.mark.invalid_input
 def test_non_string_name_is_rejected(j: Journal, name: str, value: Any) -> None:
     with pytest.raises((TypeError, ValueError)):
         append_named(j, **{name: value})
@@ -349,6 +353,7 @@ def test_json_operation_round_trips(j: Journal, operation: Any) -> None:
     ],
     ids=["nan", "tuple", "set", "int key", "struct", "object", "tuple inside", "nan inside", "surrogate", "too deep"],
 )
+@pytest.mark.invalid_input
 def test_operation_that_cannot_round_trip_is_rejected(j: Journal, operation: Any) -> None:
     with pytest.raises(InvalidOperationError):
         j.append("s", operation, op_id="1")

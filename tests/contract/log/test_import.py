@@ -107,6 +107,7 @@ def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
         (row(1, data=2), IdentityConflictError, "different value"),
     ],
 )
+@pytest.mark.invalid_input
 def test_bad_row_is_named_and_import_can_be_repeated(
     open_journal: Open, bad: Any, error: type[Exception], field: str
 ) -> None:

@@ -54,6 +54,7 @@ def test_repeat_returns_the_first_metadata(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("metadata", ["text", {"a": None}, {1: "a"}, {"a": "\ud800"}, {"a": "x" * 16_384}])
+@pytest.mark.invalid_input
 def test_invalid_metadata_stores_nothing(j: Journal, metadata: Any) -> None:
     with pytest.raises((TypeError, ValueError), match=r"^metadata "):
         j.append("a", 1, op_id="1", metadata=metadata)

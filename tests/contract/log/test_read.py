@@ -65,6 +65,7 @@ def test_read_ends_at_the_limit(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("limit", [0, -1])
+@pytest.mark.invalid_input
 def test_limit_below_one_is_rejected(j: Journal, limit: int) -> None:
     fill(j)
 

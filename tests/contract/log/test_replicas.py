@@ -127,6 +127,7 @@ def test_binding_is_logged_and_does_not_shift_sequences(j: Journal, caplog: pyte
 
 
 @pytest.mark.parametrize("replica", ["", "r" * 256], ids=["empty", "long"])
+@pytest.mark.invalid_input
 def test_invalid_replica_is_rejected(j: Journal, replica: str) -> None:
     with pytest.raises(ValueError, match="replica"):
         j.append("doc", 1, op_id="1", replica=replica)

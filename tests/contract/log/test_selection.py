@@ -192,6 +192,7 @@ def test_backward_read_returns_events_that_exceed_a_page(j: Journal) -> None:
         ({"stream": "s", "backwards": True, "after": 9}, InvalidCursorError, "9"),
     ],
 )
+@pytest.mark.invalid_input
 def test_invalid_option_is_rejected(open_journal: Open, options: Any, error: type[Exception], message: str) -> None:
     with pytest.raises(error, match=message):
         list(open_journal(events=Paid | Voided).read(**options))

@@ -75,6 +75,7 @@ def test_apply_without_copies_may_modify_both_arguments(open_journal: Open) -> N
         (list[str], lambda *_: [NOBODY], r"\$\[0\] is a constant that other states share; copy it"),
     ],
 )
+@pytest.mark.invalid_input
 def test_state_that_needs_a_copy_is_rejected_by_every_append(
     open_journal: Open, item_type: Any, apply: Any, problem: str
 ) -> None:

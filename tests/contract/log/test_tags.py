@@ -144,6 +144,7 @@ class TestAppends:
     @pytest.mark.parametrize(
         "values", [lambda _: 7, lambda _: b"", lambda _: {"a": 1}, lambda _: ["a", None], lambda event: event.missing]
     )
+    @pytest.mark.invalid_input
     def test_failing_function_stores_nothing(self, open_posts: Open, values: Any) -> None:
         j = open_posts(tags=[Tag("topic", Posted, values)])
         with pytest.raises(InvalidOperationError, match="tag 'topic' raised"):

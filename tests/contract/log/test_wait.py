@@ -66,6 +66,7 @@ def test_wait_rejects_out_of_range_cursor(j: Journal, after: int) -> None:
 
 
 @pytest.mark.parametrize("timeout, error", [(-1, ValueError), (float("nan"), ValueError), ("1", TypeError)])
+@pytest.mark.invalid_input
 def test_wait_rejects_invalid_timeout(j: Journal, timeout: Any, error: type[Exception]) -> None:
     with pytest.raises(error, match="timeout"):
         j.wait(0, timeout)

@@ -255,6 +255,7 @@ def test_compacting_unknown_stream_raises(j: Journal) -> None:
 @pytest.mark.parametrize(
     "through,options", [(True, {}), ("3", {}), (3.0, {}), (3, {"past_cursors": "reader"}), (3, {"past_effects": "key"})]
 )
+@pytest.mark.invalid_input
 def test_wrong_argument_types_raise_type_error(j: Journal, through: Any, options: dict[str, Any]) -> None:
     fill(j)
 

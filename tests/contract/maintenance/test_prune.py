@@ -233,6 +233,7 @@ def test_async_predicate_requires_async_api(path: Path, clock: Clock) -> None:
 
 
 @pytest.mark.parametrize("time", [None, True, 1.0, "1"])
+@pytest.mark.invalid_input
 def test_non_integer_cutoff_is_rejected(j: Journal, time: Any) -> None:
     accept(j, "k")
     with pytest.raises(TypeError, match="settled_before"):
@@ -241,6 +242,7 @@ def test_non_integer_cutoff_is_rejected(j: Journal, time: Any) -> None:
 
 
 @pytest.mark.parametrize("time", [-1, 2**63])
+@pytest.mark.invalid_input
 def test_out_of_range_cutoff_is_rejected(j: Journal, time: int) -> None:
     with pytest.raises(ValueError, match=str(time)):
         j.prune_effects(settled_before=time)
