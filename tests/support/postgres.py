@@ -193,10 +193,23 @@ def reusable_schema(postgres_server: str) -> Iterator[tuple[str, Any]]:
         connection.execute(f"DROP SCHEMA {schema} CASCADE")
 
 
+@pytest.fixture(scope="session")
+def connection_pool(reusable_schema: tuple[str, Any]) -> Iterator[Any]:
+    """Provide the pool of the library's connections to this worker's journal."""
+    from tests.support.pool import ConnectionPool
+
+    url, _ = reusable_schema
+    with contextlib.closing(ConnectionPool(url)) as pool:
+        yield pool
+
+
 @pytest.fixture
-def empty_postgres_journal(reusable_schema: tuple[str, Any]) -> str:
+def empty_postgres_journal(
+    reusable_schema: tuple[str, Any], connection_pool: Any, monkeypatch: pytest.MonkeyPatch
+) -> str:
     """Return the URL of an empty journal. Emptying a schema is much cheaper than creating one."""
     url, connection = reusable_schema
+    connection_pool.install(monkeypatch)
     tables = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = current_schema()")
     deletions = "".join(f"DELETE FROM {table};" for (table,) in tables if table != "header")
     connection.execute(f"LOCK writer_lock; {deletions} UPDATE header SET journal_id = DEFAULT, restored_at = 0")
