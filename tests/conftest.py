@@ -25,6 +25,17 @@ DEFAULT_DIRECTORIES = tuple(
     f"{ROOT / 'tests' / name}{os.sep}" for name in ("unit", "contract", "store", "cli", "smoke")
 )
 
+LONGEST_FIRST = ("tests/faults/", "tests/integration/")
+"""The directories with the longest tests. They start first, so that the workers finish at about the same time."""
+
+ADAPTER_TESTS = (
+    "tests/integration/contrib/test_django",
+    "tests/integration/contrib/test_langgraph",
+    "tests/integration/contrib/test_pydantic_ai",
+    "tests/integration/engines/",
+)
+"""The prefixes of the tests that get the mark `adapter`. So does each test that needs a browser."""
+
 PLATFORM = os.environ.get("JOURNAL_TEST_PLATFORM", sys.platform)  # set by tests/support/macos
 
 TMPFS = "/dev/shm"
@@ -99,6 +110,22 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return True if is_default_run(config) and not in_default_directory(collection_path) else None
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Add the marks by which .ci/run divides the tests among its parts."""
+    if not in_default_directory(item.path):
+        item.add_marker(pytest.mark.slow)
+    needs_browser = any(mark.args == ("chromium",) for mark in item.iter_markers("needs"))
+    if needs_browser or item.nodeid.startswith(ADAPTER_TESTS):
+        item.add_marker(pytest.mark.adapter)
+
+
+def starting_order(item: pytest.Item) -> int:
+    for index, directory in enumerate(LONGEST_FIRST):
+        if item.nodeid.startswith(directory):
+            return index
+    return len(LONGEST_FIRST)
+
+
 def is_selected(item: pytest.Item) -> bool:
     config = item.config
     if config.option.all or not item.get_closest_marker("slow"):
@@ -116,7 +143,7 @@ def is_named(item: pytest.Item) -> bool:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Apply the `needs` and `not_on` marks, and leave out the slow tests that were not requested."""
+    """Apply the `needs` and `not_on` marks, leave out the slow tests that were not requested, and order the rest."""
     selected: list[pytest.Item] = []
     deselected: list[pytest.Item] = []
     for item in items:
@@ -128,7 +155,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             if PLATFORM in mark.args:
                 item.add_marker(pytest.mark.skip(reason=reason))
         (selected if is_selected(item) else deselected).append(item)
-    items[:] = selected
+    items[:] = sorted(selected, key=starting_order)
     config.hook.pytest_deselected(items=deselected)
 
 

@@ -50,15 +50,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [quick, slow, integration, faults]
+        part: [quick, slow, adapters]
         postgres: [15, 18]
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5.1.0
         with:
           persist-credentials: false
-          fetch-depth: 0  # The upgrade tests run earlier releases.
       - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462  # v2.0.7
       - name: Allow user namespaces, which Chromium's sandbox needs
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0

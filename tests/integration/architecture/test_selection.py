@@ -49,6 +49,7 @@ def run_pytest(root: Path, modules: dict[str, str], *arguments: str) -> str:
         (["-n1"], {"fast"}),
         (["-m", "slow"], {"slow"}),
         (["tests"], {"fast", "slow", "fault"}),
+        (["tests", "-m", "slow"], {"slow", "fault"}),
         (["--all"], {"fast", "slow", "nightly", "fault"}),
         (["-n1", "tests/unit/test_a.py::test_nightly"], {"nightly"}),
     ],
