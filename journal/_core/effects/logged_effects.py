@@ -226,6 +226,8 @@ def has_any_ended(reader: _store.Reader, blockers: Sequence[bytes]) -> bool:
             has_ended = row is None
         elif group := releases.group_of(blocker):
             has_ended = blocker in releases.ended_blockers(reader, group)
+        elif blocker.startswith(_store.LOGGED_GROUPS):
+            has_ended = False
         else:
             has_ended = blocker != confirmation_blocker(number)
         if has_ended:
