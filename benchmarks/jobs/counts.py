@@ -375,7 +375,7 @@ def status(new_url: NewUrl, jobs: int = 100) -> Iterator[Count]:
     """Read the status before and after an outage has parked jobs, each at a shared effect."""
     with contextlib.closing(App(new_url())) as app:
 
-        @app.effect(once_per=lambda number: number, idempotent=True, retry=Retry(attempts=1))
+        @app.effect(once_per=lambda number: number, idempotent="forever", retry=Retry(attempts=1))
         def send(number: int) -> None:
             raise ConnectionError(number)
 

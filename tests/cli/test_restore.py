@@ -263,7 +263,7 @@ def test_status_lists_the_effects_that_were_not_redone(app: App) -> None:
 @pytest.mark.parametrize("is_erased", [False, True])
 def test_imported_time_is_not_taken_for_the_time_of_the_backup(app: App, is_erased: bool) -> None:
     def intents(_: object) -> list[journal.Intent]:
-        return [journal.Intent("k", lambda: "sent", idempotency_window=3600)]
+        return [journal.Intent("k", lambda: "sent", idempotent=3600)]
 
     at = datetime.now(UTC) if is_erased else datetime(2020, 1, 1, tzinfo=UTC)
     app.journal.append("a", 1, op_id="1")

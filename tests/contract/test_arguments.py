@@ -57,8 +57,13 @@ PAYLOAD_PARAMETERS = ("data", "request")
 EXCLUDED_METHODS = ("close",)
 
 
-def required_arguments(method: str) -> dict[str, Any]:
+def named_parameters(method: str) -> list[inspect.Parameter]:
     parameters = list(inspect.signature(getattr(Journal, method)).parameters.values())[1:]
+    return [one for one in parameters if one.kind is not one.VAR_KEYWORD]
+
+
+def required_arguments(method: str) -> dict[str, Any]:
+    parameters = named_parameters(method)
     return {one.name: VALID_ARGUMENTS[one.name] for one in parameters if one.default is one.empty}
 
 
@@ -69,11 +74,11 @@ def call_with(j: Journal, method: str, arguments: dict[str, Any]) -> Any:
 
 
 def each_parameter() -> Iterator[tuple[str, str]]:
-    for method, function in inspect.getmembers(Journal, inspect.isfunction):
+    for method, _ in inspect.getmembers(Journal, inspect.isfunction):
         if not method.startswith("_") and method not in EXCLUDED_METHODS:
-            for name in list(inspect.signature(function).parameters)[1:]:
-                if name not in PAYLOAD_PARAMETERS:
-                    yield method, name
+            for one in named_parameters(method):
+                if one.name not in PAYLOAD_PARAMETERS:
+                    yield method, one.name
 
 
 def error_message(call: Callable[[], Any]) -> str:

@@ -22,7 +22,7 @@ def time_out() -> None:
 def test_grace_and_run_timeout_accept_timedelta(open_journal: Callable[..., Journal], given_to: str) -> None:
     options: dict[str, Any] = {"open": {}, "effect": {}, given_to: {"grace": HOUR, "run_timeout": 2 * HOUR}}
     clock = ManualClock()
-    j = open_journal(clock=clock, wait_timeout=HOUR, **options["open"])
+    j = open_journal(clock=clock, wait_timeout=HOUR, uncertain_after_grace=True, **options["open"])
 
     def look_up(signal: Signal) -> None:
         assert not signal.wait(timedelta(0))
@@ -44,7 +44,7 @@ def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callabl
     reasons = []
 
     for _ in range(3):
-        stopped = j.recover(intents=lambda _: [Intent("charge", time_out, idempotency_window=HOUR)]).stopped
+        stopped = j.recover(intents=lambda _: [Intent("charge", time_out, idempotent=HOUR)]).stopped
         reasons.append(stopped and stopped.reason)
         clock.advance(0.75 * HOUR)
 

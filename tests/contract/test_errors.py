@@ -75,7 +75,7 @@ def conflict_of_request(j: Journal) -> None:
 
 
 def conflict_of_guarantee(j: Journal) -> None:
-    accept(j, ("mail", 7))
+    leave_open(j, ("mail", 7))
     j.run_effect(("mail", 7), unused())
 
 

@@ -37,7 +37,7 @@ import lmdb._envid
 journal.open(":memory:").close()
 sys.meta_path.clear()  # Every further import fails, as it can after a deployment or without a free file descriptor.
 
-@app.effect(idempotent=True)
+@app.effect(idempotent="forever")
 def send(order: int) -> str:
     return "sent"
 

@@ -152,7 +152,7 @@ class Outage:
         client = self._stack.enter_context(httpx.Client(base_url=self._serve(), trust_env=False))
         self._stack.callback(self.app.close)
 
-        @self.app.effect(idempotent=True, retry=Retry(1))
+        @self.app.effect(idempotent="forever", retry=Retry(1))
         def transfer(invoice: int) -> None:
             http.send(client, client.build_request("POST", f"/transfers/{invoice}"))
 

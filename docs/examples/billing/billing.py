@@ -32,7 +32,7 @@ class Invoice:
     cents: int
 
 
-@app.effect(idempotent=True)
+@app.effect(idempotent="forever")
 def issue_invoices() -> list[Invoice]:
     issue = text(
         "UPDATE invoices SET issued = true WHERE NOT issued"
@@ -75,7 +75,7 @@ def find_charge(invoice: Invoice) -> str:
     raise NotPerformed("Stripe has no such charge")
 
 
-@app.effect(idempotent=True)
+@app.effect(idempotent="forever")
 def mark_paid(invoice: Invoice) -> int:
     pay = text(
         "UPDATE invoices SET paid_cents = paid_cents + cents WHERE id = :id"

@@ -41,7 +41,7 @@ class Bank:
 
         common: Any = {"once_per": lambda order: order, "not_performed": ConnectionError, "retry": Retry(2)}
         self.pay = app.effect(name="pay", **common)(send)
-        self.refund = app.effect(name="refund", idempotent=True, grace=0, **common)(send)
+        self.refund = app.effect(name="refund", idempotent="forever", grace=0, **common)(send)
         self.bill = handler_of(app, name="bill")(lambda order: self.pay(order))  # noqa: PLW0108 - a handler needs a signature
 
     def now(self) -> datetime:

@@ -27,7 +27,7 @@ def test_call_without_once_per_is_rejected(service: Service) -> None:
     [
         ({"permanent": Boom}, [EffectFailedError] * 2, 1),
         ({"not_performed": Boom}, [Boom] * 2, 2),
-        ({"idempotent": True}, [Boom] * 2, 2),
+        ({"idempotent": "forever"}, [Boom] * 2, 2),
         ({}, [EffectUnresolvedError, EffectUncertainError], 1),
     ],
 )

@@ -58,7 +58,7 @@ def test_only_the_first_call_of_a_replay_skips_the_argument_check(service: Servi
     [
         ("effect", NotPerformed(), {}),
         ("effect", Boom(), {"not_performed": Boom}),
-        ("effect", Boom(), {"idempotent": True}),
+        ("effect", Boom(), {"idempotent": "forever"}),
         ("step", Boom(), {}),
     ],
 )
@@ -89,8 +89,8 @@ def test_retry_schedule_and_budget_hold_across_restarts(
     assert job.result(0) == "done"
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
-def test_permanent_failure_is_repeated_only_after_resolve(service: Service, idempotent: bool) -> None:
+@pytest.mark.parametrize("idempotent", [False, "forever"])
+def test_permanent_failure_is_repeated_only_after_resolve(service: Service, idempotent: Any) -> None:
     send = Stub(Boom(), "ch_1")
     job = service.job(service.effect(send, permanent=Boom, not_performed=Boom, idempotent=idempotent))
     service.recover()
@@ -139,7 +139,7 @@ def test_last_run_is_reconciled_but_not_repeated(service: Service) -> None:
 
 
 def test_interrupted_runs_count(service: Service) -> None:
-    job = service.job(service.effect(send := Stub(Crash()), idempotent=True, retry=Retry(attempts=1)))
+    job = service.job(service.effect(send := Stub(Crash()), idempotent="forever", retry=Retry(attempts=1)))
     with pytest.raises(Crash):
         service.recover()
     service.recover()
@@ -236,13 +236,13 @@ def test_outcome_that_a_job_acted_on_survives_resolve(
 )
 def test_unstorable_success_is_never_repeated(service: Service, answers: Any, end: Any) -> None:
     send, lookup = Stub(object()), Stub(*answers) if answers else None
-    job = service.job(service.effect(send, lookup, idempotent=True, on_uncertain="continue"))
+    job = service.job(service.effect(send, lookup, idempotent="forever", on_uncertain="continue"))
     service.recover(0, DAY)
     assert (status(job), send.count) == (end, 1)
 
 
 def test_code_inside_an_effect_is_outside_the_job(service: Service) -> None:
-    job = service.job(service.effect(lambda _: service.app.sleep("inner", 1), idempotent=True))
+    job = service.job(service.effect(lambda _: service.app.sleep("inner", 1), idempotent="forever"))
     service.recover()
     assert "outside a job" in job.info().error
 

@@ -378,7 +378,7 @@ def test_held_job_resumes_when_its_other_branch_can_go_on(shop: Shop, delay: str
     ship, mail = provider.effect("ship"), provider.effect("mail")
     is_restored = False
 
-    @shop.app.effect(name="weigh", idempotent=True, limit=shop.app.limit("scales", rate=(1, 3600)))
+    @shop.app.effect(name="weigh", idempotent="forever", limit=shop.app.limit("scales", rate=(1, 3600)))
     async def weigh(order: str) -> str:
         return order
 
@@ -602,7 +602,7 @@ def test_logged_call_is_not_taken_from_a_branch_that_waits_to_make_it(shop: Shop
     ship = Provider(shop, is_async=True).effect("ship")
     texts = ["logged"]
 
-    @shop.app.effect(name="mail", idempotent=True)
+    @shop.app.effect(name="mail", idempotent="forever")
     async def mail(text: str) -> str:
         return shop.send(text)
 
@@ -627,7 +627,7 @@ def test_logged_call_is_not_taken_from_a_branch_that_waits_to_make_it(shop: Shop
 def test_logged_call_is_not_taken_from_a_call_that_the_job_has_recorded(shop: Shop) -> None:
     text, gives_up = "logged", False
 
-    @shop.app.effect(name="mail", idempotent=True)
+    @shop.app.effect(name="mail", idempotent="forever")
     async def mail(text: str) -> str:
         return shop.send(text)
 
@@ -690,7 +690,7 @@ def test_call_with_once_per_takes_no_other_key(shop: Shop, provider: Provider) -
     assert not job.retry(accept_changes=True)
 
 
-def lose_timeout(provider: Provider, *, idempotent: bool) -> None:
+def lose_timeout(provider: Provider, *, idempotent: Any) -> None:
     """Restore a job whose attempt to ship has timed out. The logs show a later call of its family."""
     shop = provider.shop
     ship = provider.effect("ship", idempotent=idempotent, retry=Retry(attempts=3))
@@ -703,12 +703,12 @@ def lose_timeout(provider: Provider, *, idempotent: bool) -> None:
     assert work(shop) == ["parked"]
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [False, "forever"])
 def test_accepted_call_with_an_open_attempt_is_sent_again_only_if_it_is_idempotent(
-    shop: Shop, provider: Provider, idempotent: bool
+    shop: Shop, provider: Provider, idempotent: Any
 ) -> None:
     lose_timeout(provider, idempotent=idempotent)
-    assert answer(shop, "ship", True) is idempotent
+    assert answer(shop, "ship", True) is bool(idempotent)
     work(shop)
     assert shop.sent == (["refund 7", "ship 7"] if idempotent else ["refund 7"])
 
@@ -815,7 +815,7 @@ def test_next_restore_holds_a_released_family_again(shop: Shop, provider: Provid
 
 def test_next_restore_holds_a_released_family_if_a_logged_call_was_attempted_again(shop: Shop) -> None:
     provider = Provider(shop, is_async=False)
-    ship, refund = provider.effect("ship", idempotent=True), provider.effect("refund")
+    ship, refund = provider.effect("ship", idempotent="forever"), provider.effect("refund")
     provider.react(lambda op_id: [(ship if op_id == "ship" else refund, op_id)])
     provider.failures.append(TimeoutError())
     lose(shop, lambda: shop.j.append("order", Placed(), op_id="ship"))

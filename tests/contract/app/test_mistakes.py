@@ -45,7 +45,7 @@ def test_waiting_until_a_time_that_has_passed_continues(service: Service, unit: 
     assert job.info().result == "late"
 
 
-@pytest.mark.parametrize("kind, options", [("effect", {}), ("effect", {"idempotent": True}), ("step", {})])
+@pytest.mark.parametrize("kind, options", [("effect", {}), ("effect", {"idempotent": "forever"}), ("step", {})])
 def test_excluded_string_is_masked_in_error_text(deploy: Deploy, kind: str, options: Any) -> None:
     service = deploy(logger=(logger := RecordingLogger()), redact=lambda text: text.replace("Ada", "a user"))
     first = service.step(Stub(1), name="first", exclude=["order"])

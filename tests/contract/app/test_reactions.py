@@ -431,8 +431,8 @@ def test_command_that_a_restore_lost_leads_to_the_same_keys(new_app: NewApp, tmp
     def send(event: Committed[Paid]) -> None:
         sent.append(journal.current_attempt().key)
 
-    plain = app.effect(name="plain", idempotent=True)(send)
-    shared = app.effect(name="shared", idempotent=True, once_per=lambda event: (event.stream, event.op_id))(send)
+    plain = app.effect(name="plain", idempotent="forever")(send)
+    shared = app.effect(name="shared", idempotent="forever", once_per=lambda event: (event.stream, event.op_id))(send)
 
     @app.reaction(Placed)
     def pay(event: Committed[Placed]) -> None:

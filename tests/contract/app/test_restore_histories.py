@@ -58,7 +58,7 @@ def be_refused(shop: Shop, **options: Any) -> None:
     call(shop, refuse, **options)
 
 
-def look_up(shop: Shop, *, idempotent: bool = False) -> None:
+def look_up(shop: Shop, *, idempotent: Any = False) -> None:
     send(shop, idempotent=idempotent, reconcile=lambda _: "found")
 
 
@@ -148,34 +148,34 @@ def test_logged_outcome_of_a_disconnected_process_counts(
 
 
 def test_logged_idempotent_attempt_is_looked_up_when_new_effects_are_not(shop: Shop) -> None:
-    shop.lose(lambda: time_out(shop, idempotent=True))
+    shop.lose(lambda: time_out(shop, idempotent="forever"))
     shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
-    look_up(shop, idempotent=True)
+    look_up(shop, idempotent="forever")
     assert (shop.sent, outcome(shop)) == (["mail"], "found")
 
 
 def test_idempotent_effect_that_was_refused_in_the_backup_is_retried_without_a_lookup(shop: Shop) -> None:
-    be_refused(shop, idempotent=True)
+    be_refused(shop, idempotent="forever")
     shop.lose()
     shop.j.confirm_restored()
-    look_up(shop, idempotent=True)
+    look_up(shop, idempotent="forever")
     assert outcome(shop) == "mail"
 
 
 def test_refusal_is_retried_after_a_lookup_has_ruled_out_the_logged_attempt(shop: Shop) -> None:
-    shop.lose(lambda: time_out(shop, idempotency_window=30))
+    shop.lose(lambda: time_out(shop, idempotent=30))
     shop.j.confirm_restored(logs=shop.logs)
-    be_refused(shop, idempotency_window=30, reconcile=refuse)
-    send(shop, idempotency_window=30)
+    be_refused(shop, idempotent=30, reconcile=refuse)
+    send(shop, idempotent=30)
     assert outcome(shop) == "mail"
 
 
 def test_refused_repeat_may_have_happened_if_the_backup_is_empty(shop: Shop) -> None:
     shop.back_up()
-    send(shop, idempotent=True)
+    send(shop, idempotent="forever")
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    be_refused(shop, idempotent=True)
+    be_refused(shop, idempotent="forever")
     detail = Admin(shop.j).effect("k")
     assert detail is not None
     assert detail.may_have_happened
@@ -211,7 +211,7 @@ def test_held_effect_reports_the_restore_rather_than_its_grace_period(shop: Shop
 
 
 def test_job_redoes_two_logged_calls_of_one_function(shop: Shop) -> None:
-    pay = shop.app.effect(name="pay", idempotent=True)(shop.send)
+    pay = shop.app.effect(name="pay", idempotent="forever")(shop.send)
     checkout: Any = shop.app.handler(name="checkout")(lambda _: [pay("deposit"), pay("rest")])
     checkout.submit(Placed(), id="7")
     shop.lose(shop.app.recover)
@@ -323,9 +323,9 @@ def test_later_logs_report_nothing_about_an_effect_that_happened_once(
 
 
 def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop) -> None:
-    shop.lose(lambda: send(shop, idempotent=True))
+    shop.lose(lambda: send(shop, idempotent="forever"))
     shop.j.confirm_restored()
-    send(shop, idempotent=True)
+    send(shop, idempotent="forever")
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.sent == ["mail", "mail"]
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
@@ -336,16 +336,16 @@ def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop)
 
 @pytest.mark.parametrize("readings", ["together", "older-first", "newer-first"])
 def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, readings: str) -> None:
-    shop.lose(lambda: send(shop, idempotency_window=90))
+    shop.lose(lambda: send(shop, idempotent=90))
     shop.rotate_log("older")
     shop.j.confirm_restored()
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()
-    send(shop, idempotency_window=90)  # After 60 seconds, the provider ignores a duplicate.
+    send(shop, idempotent=90)  # After 60 seconds, the provider ignores a duplicate.
     shop.restore()
     shop.rotate_log("newer")
     read_logs(shop, readings)
-    send(shop, idempotency_window=90)  # After 120 seconds, it would not.
+    send(shop, idempotent=90)  # After 120 seconds, it would not.
     assert (len(shop.sent), outcome(shop)) == (2, "result-lost")
 
 
@@ -378,15 +378,15 @@ def test_order_of_reading_the_logs_does_not_decide_whether_a_found_result_is_acc
 def test_logged_doubt_prevents_a_repeat_without_the_logs_that_caused_it(
     shop: Shop, lost: Callable[..., None], doubt: str
 ) -> None:
-    shop.lose(lambda: lost(shop, idempotency_window=90))
+    shop.lose(lambda: lost(shop, idempotent=90))
     shop.clock.advance(60)
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()  # A window that started now would still be open after the next restore.
     shop.j.confirm_restored(logs=[shop.rotate_log("older")])
-    send(shop, idempotency_window=90)
+    send(shop, idempotent=90)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    send(shop, idempotency_window=90)
+    send(shop, idempotent=90)
     assert (shop.sent, outcome(shop)) == (["mail"], doubt)
 
 
@@ -403,11 +403,11 @@ def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(sho
 def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window(shop: Shop) -> None:
     shop.lose()
     shop.j.confirm_restored()
-    send(shop, idempotency_window=600, reconcile=lambda _: "another mail")
+    send(shop, idempotent=600, reconcile=lambda _: "another mail")
     assert outcome(shop) == "found-after-restore"
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    send(shop, idempotency_window=600)
+    send(shop, idempotent=600)
     assert outcome(shop) == "mail"
 
 
@@ -415,7 +415,7 @@ def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window
 def test_call_with_changed_arguments_is_held_again_after_the_next_restore(shop: Shop, is_accepted: bool) -> None:
     app = shop.app
     reference = "first"
-    pay = app.effect(name="pay", idempotent=True)(shop.send)
+    pay = app.effect(name="pay", idempotent="forever")(shop.send)
     checkout: Any = app.handler(name="checkout")(lambda _: pay(reference))
     job = checkout.submit(Placed(), id="7")
     shop.lose(app.recover)

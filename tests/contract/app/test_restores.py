@@ -64,7 +64,7 @@ def test_logged_effect_runs_if_its_lookup_proves_that_it_was_undone(shop: Shop) 
 
 @pytest.mark.parametrize("window, requests", [(30, 1), (90, 2)])
 def test_logged_idempotent_effect_runs_again_only_within_its_window(shop: Shop, window: int, requests: int) -> None:
-    intents = [Intent("k", run=shop.send, idempotency_window=window)]
+    intents = [Intent("k", run=shop.send, idempotent=window)]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.recover(0, intents=lambda _: [Intent("new", run=lambda: 1), *intents])
@@ -98,7 +98,7 @@ def test_logged_open_attempt_of_an_intent_that_declares_nothing_is_repeated(shop
 def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> None:
     app = shop.app
     new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
-    pay = app.effect(name="pay", idempotent=True)(lambda reference: shop.send(f"pay {reference}"))
+    pay = app.effect(name="pay", idempotent="forever")(lambda reference: shop.send(f"pay {reference}"))
     checkout: Any = app.handler(name="checkout")(lambda _: pay(new_id()))
     shop.lose(lambda: (checkout.submit(Placed(), id="7"), app.recover()))
     shop.j.confirm_restored(logs=shop.logs)
@@ -157,7 +157,7 @@ def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Sho
 
 def test_logged_refusal_of_an_idempotent_intent_does_not_explain_a_found_result(shop: Shop) -> None:
     def call(run: Callable[[], object]) -> None:
-        intent = Intent("k", run=run, reconcile=lambda _: "earlier mail", idempotency_window=WEEK)
+        intent = Intent("k", run=run, reconcile=lambda _: "earlier mail", idempotent=WEEK)
         shop.j.recover(0, intents=lambda _: [intent])
 
     shop.lose(lambda: call(refuse))
@@ -272,7 +272,7 @@ def test_async_journal_confirms_with_logs(shop: Shop) -> None:
 
 
 def attempt(shop: Shop, run: Callable[[], object], *, window: int) -> None:
-    shop.j.recover(0, intents=lambda _: [Intent("k", run=run, idempotency_window=window)])
+    shop.j.recover(0, intents=lambda _: [Intent("k", run=run, idempotent=window)])
 
 
 def test_new_attempt_does_not_restart_the_window_of_a_logged_effect(shop: Shop) -> None:
@@ -315,7 +315,7 @@ def test_repeated_decision_of_an_operator_does_not_repeat_a_logged_effect(shop: 
 
 def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop) -> None:
     app, references = shop.app, ["refused", "paid"]
-    pay = app.effect(name="pay", idempotent=True)(lambda reference: provider(reference))  # noqa: PLW0108
+    pay = app.effect(name="pay", idempotent="forever")(lambda reference: provider(reference))  # noqa: PLW0108
     provider = mock.Mock(side_effect=[NotPerformed("no"), "paid", "paid again"])
     checkout: Any = app.handler(name="checkout")(lambda _: pay(references[0]))
     checkout.submit(Placed(), id="7")
@@ -361,7 +361,7 @@ def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
     shop.lose(lambda: attempt(shop, shop.send, window=90))
     shop.j.confirm_restored(logs=shop.logs)
     find = mock.Mock(side_effect=find_slowly)
-    shop.j.recover(0, intents=lambda _: [Intent("k", run=shop.send, reconcile=find, idempotency_window=90)])
+    shop.j.recover(0, intents=lambda _: [Intent("k", run=shop.send, reconcile=find, idempotent=90)])
     assert (len(shop.sent), find.call_count) == (requests, 2)
 
 
@@ -401,7 +401,7 @@ def test_logged_refusal_does_not_restart_the_window_of_an_earlier_attempt(shop: 
 
 def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(shop: Shop) -> None:
     provider = mock.Mock(side_effect=["paid", NotPerformed("no")])
-    intents = [Intent("k", run=provider, idempotent=True)]
+    intents = [Intent("k", run=provider, idempotent="forever")]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.recover(0, intents=lambda _: intents)
@@ -475,7 +475,7 @@ def test_repeated_clearing_does_not_repeat_a_logged_effect(shop: Shop, clears_fi
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
 
 
-@pytest.mark.parametrize("options", [{"idempotent": False}, {"idempotency_window": 30}])
+@pytest.mark.parametrize("options", [{"idempotent": False}, {"idempotent": 30}])
 def test_logs_that_are_added_after_a_refused_attempt_prevent_a_repeat(shop: Shop, options: dict[str, Any]) -> None:
     def call(run: Callable[[], object]) -> None:
         shop.j.recover(0, intents=lambda _: [Intent("k", run=run, **options)])

@@ -479,7 +479,7 @@ def test_failure_that_a_job_has_handled_expires(shop: Shop) -> None:
 
 
 def test_shared_idempotent_effect_of_a_cancelled_job_stays_retryable_until_forget_after(shop: Shop) -> None:
-    own = shop.app.effect(name="own", idempotent=True)(shop.function("own"))
+    own = shop.app.effect(name="own", idempotent="forever")(shop.function("own"))
     shared = shop.app.effect(name="shared", once_per=by_order, idempotent=DAY)(shop.function("shared"))
     shop.failure = TimeoutError
     jobs = [*submit(shop.handler(own, "own"), "own"), *submit(shop.handler(shared, "shared"), "shared")]
@@ -878,6 +878,6 @@ def test_invalid_periods_are_rejected(tmp_path: Path, options: dict[str, Any], e
 def test_idempotency_window_must_be_shorter_than_forget_after(tmp_path: Path) -> None:
     app = App(tmp_path, retention=0, forget_after=timedelta(days=1))
     app.effect(name="shorter", idempotent=DAY - 1)(by_order)
-    app.effect(name="no window", idempotent=True)(by_order)
+    app.effect(name="no window", idempotent="forever")(by_order)
     with pytest.raises(ValueError, match="increase forget_after"):
         app.effect(name="equal", idempotent=DAY)(by_order)

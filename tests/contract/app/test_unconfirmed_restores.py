@@ -46,7 +46,7 @@ def test_job_does_not_ship_an_order_that_was_refunded_after_the_backup(
     shop: Shop, api: str, first_error: Exception
 ) -> None:
     app, carrier = shop.app, Stub(first_error, DeclinedError(), "shipped")
-    declare = app.effect(name="ship", idempotent=True, permanent=DeclinedError)
+    declare = app.effect(name="ship", idempotent="forever", permanent=DeclinedError)
 
     @app.effect
     def refund() -> None:
@@ -86,8 +86,8 @@ def test_job_does_not_ship_an_order_that_was_refunded_after_the_backup(
     assert (status(job), carrier.count, shop.sent) == (COMPLETED, 2, ["refund"])
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
-def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent: bool) -> None:
+@pytest.mark.parametrize("idempotent", [False, "forever"])
+def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent: Any) -> None:
     app, send, find = shop.app, Stub(TimeoutError(), "sent"), Stub(NotPerformed())
     mail = app.effect(name="mail", idempotent=idempotent, retry=Retry(attempts=2))(lambda to: send())
     mail.reconcile(lambda to: find())
@@ -105,7 +105,7 @@ def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent
 
 def test_cleanup_waits_for_the_confirmation(shop: Shop) -> None:
     app, send = shop.app, Stub(TimeoutError(), None)
-    release = app.effect(name="release", idempotent=True)(lambda seat: send())
+    release = app.effect(name="release", idempotent="forever")(lambda seat: send())
 
     @app.handler(cleanup=[release])
     def reserve() -> None:
@@ -166,7 +166,7 @@ def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: 
 
 def test_recover_reuses_recorded_results_and_stops_at_an_interrupted_effect(shop: Shop) -> None:
     send = Stub(TimeoutError(), "sent")
-    intents = [Intent("done", run=shop.send, idempotent=True), Intent("open", run=send, idempotent=True)]
+    intents = [Intent("done", run=shop.send, idempotent="forever"), Intent("open", run=send, idempotent="forever")]
     shop.j.append("orders", Placed(), op_id="1")
     shop.j.recover(0, intents=lambda _: intents)
     shop.lose()
@@ -213,7 +213,7 @@ def test_next_intent_is_not_recorded_with_the_outcome_of_an_effect_that_ran_thro
             j.head()
 
     send = Stub("sent")
-    intents = [Intent("first", run=fail_over, idempotent=True), Intent("second", run=send, idempotent=True)]
+    intents = [Intent("first", run=fail_over, idempotent="forever"), Intent("second", run=send, idempotent="forever")]
     with journal.open(postgres_url) as j:
         j.append("orders", {}, op_id="1")
 

@@ -85,9 +85,9 @@ def test_awaiting_a_plain_wrapper_is_an_error_before_anything_runs(app: App, kin
     assert list(app.journal.effects()) == []
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [False, "forever"])
 @pytest.mark.parametrize("body", [send_async, send_lazily, stream])
-def test_body_that_never_started_runs_after_a_fix(path: Path, body: Any, idempotent: bool) -> None:
+def test_body_that_never_started_runs_after_a_fix(path: Path, body: Any, idempotent: Any) -> None:
     def deploy(app: App, function: Any) -> Any:
         send = app.effect(name="send", idempotent=idempotent)(function)
 

@@ -11,8 +11,8 @@ from tests.support.order_desk import Order, OrderDesk, Setup
 
 OPTIONS: dict[str, dict[str, Any]] = {
     "lookup": {},
-    "idempotent": {"idempotent": True},
-    "once_per": {"once_per": lambda order: order, "idempotent": True},
+    "idempotent": {"idempotent": "forever"},
+    "once_per": {"once_per": lambda order: order, "idempotent": "forever"},
 }
 Lose = Callable[..., OrderDesk]
 with_each_option = pytest.mark.parametrize("option", OPTIONS)

@@ -276,7 +276,7 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
             settled = await a.recover(
                 intents=styled(style, intents),
                 on_unresolved=make_callback("on_unresolved", "retry"),
-                on_uncertain=make_callback("on_uncertain", "accept"),
+                on_uncertain=make_callback("on_uncertain", "continue"),
                 progress=make_callback("progress", None),
             )
             assert (settled, settled.stopped, settled.ran, settled.uncertain) == (1, None, 1, 1)

@@ -1,4 +1,4 @@
-"""The grace period of a journal that was opened without `grace`."""
+"""The grace period of a journal that was opened without `uncertain_after_grace`."""
 
 from collections.abc import Callable
 from functools import partial
@@ -21,7 +21,7 @@ Open = Callable[..., Journal]
 
 @pytest.fixture
 def open_default(open_journal: Open) -> Open:
-    return partial(open_journal, grace=None)
+    return partial(open_journal, grace=60)
 
 
 def charges(run: Stub, reconcile: Stub) -> Callable[[Committed], list[Intent]]:
@@ -96,15 +96,15 @@ def test_other_answers_count_at_once(
     assert j.effect("k", run=unused(), reconcile=Stub(answer)) == outcome
 
 
-def test_none_waits_if_grace_was_passed_to_open(open_journal: Open) -> None:
-    j = open_journal(grace=60)
+def test_none_waits_with_uncertain_after_grace(open_default: Open) -> None:
+    j = open_default(uncertain_after_grace=True)
     leave_open(j, "k")
 
     assert retry_at(j, Stub(None)) == START + GRACE
 
 
-def test_none_waits_if_the_attempt_had_its_own_period(open_default: Open) -> None:
-    j = open_default()
+def test_none_waits_for_the_period_of_the_attempt(open_default: Open) -> None:
+    j = open_default(uncertain_after_grace=True)
     leave_open(j, "k", grace=90)
 
     assert retry_at(j, Stub(None)) == START + 90 * SECOND

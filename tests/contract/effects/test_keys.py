@@ -16,7 +16,7 @@ from journal import (
     Uncertain,
 )
 from journal.errors import EffectConflictError
-from tests.support.journals import Key, accept, leave_failed
+from tests.support.journals import Key, accept
 from tests.support.stubs import Boom, Stub, unused
 
 DISTINCT: list[Key] = [
@@ -211,10 +211,9 @@ def test_effect_key_is_stable_across_append_resend_and_read(j: Journal) -> None:
 
 
 def test_effect_and_run_effect_share_keys(j: Journal) -> None:
-    leave_failed(j, "k")
+    accept(j, "k", "sent")
 
-    with pytest.raises(EffectConflictError):
-        j.run_effect("k", unused())
+    assert j.run_effect("k", unused()) == "sent"
 
 
 @pytest.mark.parametrize("prefix", ["\ud800", ("a", "\ud800"), ("a", True), 1, b"a"], ids=repr)

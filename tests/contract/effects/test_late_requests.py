@@ -54,7 +54,8 @@ def test_interrupted_effect_without_reconcile_is_uncertain_at_once(j: Journal) -
 
 
 @pytest.mark.parametrize("answer, outcome", [(None, Uncertain()), (NotPerformed("no"), Accepted("again", "run"))])
-def test_negative_answer_counts_only_after_grace(j: Journal, clock: Clock, answer: Any, outcome: Any) -> None:
+def test_negative_answer_counts_only_after_grace(open_journal: Open, clock: Clock, answer: Any, outcome: Any) -> None:
+    j = open_journal(uncertain_after_grace=True)
     leave_open(j, "k", grace=60)
     clock.advance(60 * SECOND - 1)
 
@@ -71,7 +72,8 @@ def test_proof_counts_during_grace(j: Journal) -> None:
     assert j.effect("k", run=unused(), reconcile=Stub("found")) == Accepted("found", "reconcile")
 
 
-def test_grace_is_compared_with_the_start_of_reconcile(j: Journal, clock: Clock) -> None:
+def test_grace_is_compared_with_the_start_of_reconcile(open_journal: Open, clock: Clock) -> None:
+    j = open_journal(uncertain_after_grace=True)
     leave_open(j, "k", grace=60)
 
     def slow(_: object) -> None:
@@ -106,7 +108,7 @@ def test_attempt_of_a_dead_owner_ends_when_found_or_at_its_deadline(
 ) -> None:
     with open_journal() as first:
         leave_unreleased(first, clock, NotPerformed(), grace=60, run_timeout=run_timeout)
-    j = open_journal()
+    j = open_journal(uncertain_after_grace=True)
 
     for _ in range(2):
         clock.advance(20 * SECOND)
@@ -188,20 +190,20 @@ def test_effect_is_not_repeated_after_its_idempotency_window(
 ) -> None:
     for error in (Boom(), last_error):
         with pytest.raises(type(error)):
-            j.run_effect("k", Stub(error), idempotency_window=100)
+            j.run_effect("k", Stub(error), idempotent=100)
         clock.advance(50 * SECOND)
 
-    assert unresolved(j.run_effect, "k", unused(), idempotency_window=100).reason == "uncertain"
+    assert unresolved(j.run_effect, "k", unused(), idempotent=100).reason == "uncertain"
     j.resolve("k", NotPerformed("checked"), expected_position=j.head(), reason="checked")
-    assert j.run_effect("k", Stub("done"), idempotency_window=100) == "done"
+    assert j.run_effect("k", Stub("done"), idempotent=100) == "done"
 
 
 def test_effect_that_never_happened_runs_after_its_window(j: Journal, clock: Clock) -> None:
     with pytest.raises(NotPerformed):
-        j.run_effect("k", Stub(NotPerformed()), idempotency_window=1)
+        j.run_effect("k", Stub(NotPerformed()), idempotent=1)
     clock.advance(SECOND)
 
-    assert j.run_effect("k", Stub("done"), idempotency_window=1) == "done"
+    assert j.run_effect("k", Stub("done"), idempotent=1) == "done"
 
 
 @pytest.mark.parametrize(
@@ -213,9 +215,7 @@ def test_recovery_reconciles_after_the_window(j: Journal, clock: Clock, answer: 
 
     for _ in range(3):
         # The new effect before it offers to share a commit with the next intent.
-        j.recover(
-            intents=lambda _: [Intent(str(clock.now), Stub(1)), Intent("k", run, reconcile, idempotency_window=100)]
-        )
+        j.recover(intents=lambda _: [Intent(str(clock.now), Stub(1)), Intent("k", run, reconcile, idempotent=100)])
         clock.advance(50 * SECOND)
 
     assert (run.count, reconcile.count, phases(j, "k")[-1]) == (runs, 1, phase)

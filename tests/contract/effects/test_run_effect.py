@@ -197,19 +197,18 @@ def test_effect_resolved_as_not_performed_counts_as_failed(j: Journal) -> None:
     assert j.run_effect("k", lambda: "done") == "done"
 
 
-def test_guarantee_is_fixed_by_the_first_intent(j: Journal) -> None:
-    accept(j, "settled")
+def test_guarantee_is_fixed_while_an_attempt_is_in_doubt(j: Journal) -> None:
+    accept(j, "settled", "sent")
     leave_failed(j, "failed")
     leave_open(j, "open")
     head, run = j.head(), unused()
 
-    with pytest.raises(EffectConflictError) as caught:
-        j.run_effect("settled", run)
+    assert j.run_effect("settled", run) == "sent"
     for key in ("failed", "open"):
-        with pytest.raises(EffectConflictError):
+        with pytest.raises(EffectConflictError) as caught:
             j.effect(key, run=run, reconcile=run)
+        assert caught.value.key == key
 
-    assert caught.value.key == "settled"
     assert (run.count, j.head()) == (0, head)
 
 

@@ -451,7 +451,7 @@ def test_key_was_used_with_other_arguments(service: Service, kind: str) -> None:
 def test_open_effect_has_another_guarantee(service: Service) -> None:
     faults = [TimeoutError()]
 
-    def release(*, idempotent: bool) -> Any:
+    def release(*, idempotent: Any) -> Any:
         @service.release().effect(idempotent=idempotent)
         def mail() -> None:
             if faults:
@@ -459,11 +459,11 @@ def test_open_effect_has_another_guarantee(service: Service) -> None:
 
         return add_handler(service.app, "work", lambda _: mail())
 
-    release(idempotent=True).submit(0, id="1")
+    release(idempotent="forever").submit(0, id="1")
     service.app.recover()
     service.run(release(idempotent=False))
-    service.advises("conflict", "call it as before")
-    service.run(release(idempotent=True))
+    service.advises("conflict", "call it with its earlier idempotent=")
+    service.run(release(idempotent="forever"))
     service.retry()
     service.completes()
 
@@ -613,7 +613,7 @@ def test_sent_argument_does_not_fit_its_type(service: Service) -> None:
                 raise TimeoutError
 
         pay.__annotations__["amount"] = annotation
-        effect = app.effect(idempotent=True, match=[])(pay)
+        effect = app.effect(idempotent="forever", match=[])(pay)
         return add_handler(app, "work", lambda _: effect(amount))
 
     release(int, 7).submit(0, id="1")

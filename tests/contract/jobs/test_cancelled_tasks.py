@@ -298,7 +298,7 @@ def test_replay_raises_an_old_failure_after_the_result_that_the_handler_saw_firs
 
     has_failed = asyncio.Event()
 
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     async def hotel() -> None:
         await has_failed.wait()
 
@@ -641,7 +641,7 @@ def test_saga_undoes_what_it_did_while_a_timeout_waited_for_an_effect(site: Site
     async def find_car() -> None:
         await has_expired.wait()
 
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     async def car() -> None:
         if not has_car.is_set():
             site.done.append("car")

@@ -32,9 +32,9 @@ class OrderModel(pydantic.BaseModel):
 
 
 @pytest.mark.parametrize("once_per", [None, lambda order: order.id], ids=["in the job", "once_per"])
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [False, "forever"])
 @pytest.mark.parametrize("new_type", [OrderWithNote, OrderModel])
-def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, idempotent: bool, once_per: Any) -> None:
+def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, idempotent: Any, once_per: Any) -> None:
     send = Stub(TimeoutError() if idempotent else NotPerformed(), None)
     for order_type in (Order, new_type):
         app = site.deploy()

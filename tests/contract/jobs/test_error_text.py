@@ -12,7 +12,7 @@ from tests.support.service import add_handler
 
 CASES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
     "uncertain": ({}, {}),
-    "exhausted": ({"idempotent": True}, {}),
+    "exhausted": ({"idempotent": "forever"}, {}),
     "lookup": ({}, {}),
     "permanent": ({"permanent": ConnectionError}, {}),
     "failed": ({"permanent": ConnectionError}, {"permanent": EffectFailedError}),

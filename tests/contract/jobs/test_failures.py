@@ -154,7 +154,7 @@ def test_lookup_completes_an_idempotent_effect_that_has_run_out_of_attempts(site
 @pytest.mark.parametrize("answer", [None, NotPerformed(), Boom()])
 def test_idempotent_effect_that_its_lookup_does_not_find_stays_retryable(site: Site, app: App, answer: Any) -> None:
     send, find = Stub(OSError("500"), OSError("500"), "ch_1"), Stub(answer)
-    charge = app.effect(name="charge", idempotent=True, retry=TWICE)(lambda: send())
+    charge = app.effect(name="charge", idempotent="forever", retry=TWICE)(lambda: send())
     charge.reconcile(lambda: find())
     job = add_handler(app, "work", lambda _: charge()).submit(1, id="a")
     site.run()
@@ -192,17 +192,17 @@ def test_exhausted_call_that_did_not_happen_can_raise(site: Site, app: App, kind
 @pytest.mark.parametrize(
     "idempotent,answer,end,done",
     [
-        (True, ..., ("parked", "uncertain"), []),
-        (True, None, ("parked", "uncertain"), []),
-        (True, Boom(), ("parked", "uncertain"), []),
-        (True, "ch_1", COMPLETED, []),
-        (True, NotPerformed(), COMPLETED, ["fall back"]),
+        ("forever", ..., ("parked", "uncertain"), []),
+        ("forever", None, ("parked", "uncertain"), []),
+        ("forever", Boom(), ("parked", "uncertain"), []),
+        ("forever", "ch_1", COMPLETED, []),
+        ("forever", NotPerformed(), COMPLETED, ["fall back"]),
         (False, Boom(), ("parked", "uncertain"), []),
         (False, NotPerformed(), COMPLETED, ["fall back"]),
     ],
 )
 def test_exhausted_effect_raises_only_if_it_certainly_did_not_happen(
-    site: Site, idempotent: bool, answer: Any, end: Any, done: list[str]
+    site: Site, idempotent: Any, answer: Any, end: Any, done: list[str]
 ) -> None:
     send, find = Stub(TimeoutError()), Stub(answer)
     charge = site.app.effect(name="charge", idempotent=idempotent, retry=TWICE, on_exhausted="raise")(lambda: send())
@@ -217,7 +217,7 @@ def test_exhausted_effect_raises_only_if_it_certainly_did_not_happen(
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_misuse_inside_a_call_parks_at_once(site: Site, app: App, kind: str) -> None:
     body = Stub(lambda: app.sleep("nap", 1))
-    options = {"idempotent": True} if kind == "effect" else {}
+    options = {"idempotent": "forever"} if kind == "effect" else {}
     call = getattr(app, kind)(name="call", **options)(lambda: body())
     job = add_handler(app, "work", lambda _: call()).submit(1, id="a")
     site.run()
@@ -256,7 +256,7 @@ def test_exception_from_a_call_in_an_effects_thread_proves_nothing(
     site: Site, app: App, kind: str, error: Exception
 ) -> None:
     refuse = Stub(error)
-    declare: Any = partial(app.effect, idempotent=True) if kind == "effect" else app.step
+    declare: Any = partial(app.effect, idempotent="forever") if kind == "effect" else app.step
     notify = declare(name="notify", once_per=lambda: 1)(lambda: refuse())
 
     @app.effect(not_performed=ConnectionRefusedError, permanent=KeyError)

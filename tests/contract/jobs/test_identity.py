@@ -531,7 +531,7 @@ def test_sent_argument_that_no_longer_fits_parks_the_job_until_it_does(site: Sit
     for amount_type, value in ((int, 5), (str, "5.00"), (int | str, "5.00")):
         app = site.deploy()
 
-        @app.effect(idempotent=True, match=[])
+        @app.effect(idempotent="forever", match=[])
         def charge(amount: amount_type) -> None:  # type: ignore[valid-type]  # differs by release
             send(amount)
 
@@ -723,7 +723,7 @@ def test_idempotency_key_stays_with_its_arguments_after_a_restore_and_retention(
     def payroll(*names: str, job_id: str = "a") -> Any:
         app = site.deploy(retention=timedelta(days=1), forget_after=timedelta(days=2))
 
-        @app.effect(idempotent=True)
+        @app.effect(idempotent="forever")
         def pay(name: str) -> None:
             site.done.append((name, current_attempt().idempotency_key))
 

@@ -228,7 +228,7 @@ def test_last_attempt_does_not_park_the_job_if_another_caller_has_just_succeeded
     send = Stub(TimeoutError(), "sent")
     find = Stub(lambda: races.before(EffectInJob, "_report_failure", lambda: charge(1)), NotPerformed())
 
-    @app.effect(once_per=lambda order: order, idempotent=True, grace=0, retry=Retry(attempts=1))
+    @app.effect(once_per=lambda order: order, idempotent="forever", grace=0, retry=Retry(attempts=1))
     def charge(order: int) -> str:
         return cast("str", send())
 

@@ -19,7 +19,7 @@ ADVICE = "effect 'mail' cannot be called inside an effect, step or lookup; make 
         ("step", {"permanent": RuntimeError}, "error"),
         ("effect", {"permanent": RuntimeError}, "uncertain"),
         ("effect", {"not_performed": RuntimeError}, "uncertain"),
-        ("effect", {"idempotent": True}, "error"),
+        ("effect", {"idempotent": "forever"}, "error"),
         ("effect", {"on_uncertain": "continue"}, "error"),
     ],
 )

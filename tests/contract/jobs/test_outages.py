@@ -32,11 +32,11 @@ def restore(site: Site, backup: Path) -> None:
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [False, "forever"])
 def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
-    site: Site, app: App, tmp_path: Path, idempotent: bool
+    site: Site, app: App, tmp_path: Path, idempotent: Any
 ) -> None:
-    reserve = site.effect("reserve", idempotent=True)
+    reserve = site.effect("reserve", idempotent="forever")
     charge = app.effect(name="charge", idempotent=idempotent)(lambda order: site.done.append(order))
     charge.reconcile(lambda order: "found" if order in site.done else None)
     child = add_handler(app, "child", lambda order: charge(order))
@@ -177,7 +177,7 @@ def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, a
 def test_effect_that_was_only_looked_up_after_a_restore_does_not_run_on_another_path(
     site: Site, app: App, tmp_path: Path
 ) -> None:
-    reserve, has_stock = site.effect("reserve", idempotent=True), Stub(True, False)
+    reserve, has_stock = site.effect("reserve", idempotent="forever"), Stub(True, False)
     charge = site.effect("charge", grace=0, limit=app.limit("provider", rate=(1, 60)))
     charge.reconcile(lambda: None)
 
@@ -382,9 +382,9 @@ def test_late_success_whose_result_cannot_be_stored_leaves_the_job_parked(cluste
     assert status(job) == ("parked", "uncertain")
 
 
-@pytest.mark.parametrize("idempotent,duplicates", [(False, 1), (True, 0)])
+@pytest.mark.parametrize("idempotent,duplicates", [(False, 1), ("forever", 0)])
 def test_late_success_of_an_effect_that_ran_again_is_a_known_duplicate(
-    cluster: Site, idempotent: bool, duplicates: int
+    cluster: Site, idempotent: Any, duplicates: int
 ) -> None:
     with cut_off(cluster, Stub(NotPerformed()), run_timeout=10, idempotent=idempotent) as job:
         cluster.recover(after=11)

@@ -273,7 +273,9 @@ def test_cancelled_job_holds_its_order_value_until_its_effect_is_settled(site: S
 
 def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: Site, app: App) -> None:
     send = Stub(TimeoutError(), None)
-    charge = app.effect(name="charge", once_per=lambda order: order, idempotent=True, grace=600)(lambda order: send())
+    charge = app.effect(name="charge", once_per=lambda order: order, idempotent="forever", grace=600)(
+        lambda order: send()
+    )
     first, second = submit_each(add_handler(app, "work", lambda order: charge(order), ordered_by=lambda _: 0), 1, 2)
     site.recover()
     first.cancel()

@@ -15,7 +15,9 @@ from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 
-@pytest.mark.parametrize("kind,options", [("step", {}), ("effect", {"idempotent": True, "not_performed": OSError})])
+@pytest.mark.parametrize(
+    "kind,options", [("step", {}), ("effect", {"idempotent": "forever", "not_performed": OSError})]
+)
 def test_repeatable_coroutine_is_cancelled_and_retried(site: Site, app: App, kind: str, options: Any) -> None:
     seconds = Stub(TIMEOUT_SECONDS, 0)
 
@@ -38,7 +40,9 @@ def test_repeatable_coroutine_is_cancelled_and_retried(site: Site, app: App, kin
 
 
 def test_run_timeout_does_not_prove_that_an_effect_was_not_performed(site: Site, app: App) -> None:
-    @app.effect(idempotent=True, run_timeout=0.02, not_performed=OSError, retry=Retry(attempts=1), on_exhausted="raise")
+    @app.effect(
+        idempotent="forever", run_timeout=0.02, not_performed=OSError, retry=Retry(attempts=1), on_exhausted="raise"
+    )
     async def charge() -> None:
         await asyncio.Event().wait()
 
@@ -72,7 +76,7 @@ def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App
     socket = BlockingStub("answer")
     run_timeout = None if cause == "cancelled" else 0.01
 
-    @app.effect(idempotent=True, run_timeout=run_timeout)
+    @app.effect(idempotent="forever", run_timeout=run_timeout)
     def fetch() -> str:
         return str(socket())
 
@@ -105,7 +109,7 @@ def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App
 def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(site: Site) -> None:
     app = site.deploy(concurrency=3)
     socket, busy = BlockingStub("answer"), BlockingStub()
-    fetch = app.effect(name="fetch", once_per=lambda: "feed", idempotent=True)(lambda: socket())
+    fetch = app.effect(name="fetch", once_per=lambda: "feed", idempotent="forever")(lambda: socket())
     poll = add_handler(app, "poll", lambda _: fetch())
     work = add_handler(app, "work", lambda _: busy())
     hung, interrupted = poll.submit(1, id="hung"), work.submit(1, id="interrupted")

@@ -124,7 +124,7 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
         else:
             await asyncio.to_thread(submit if source == "transaction" else in_effect, order)
 
-    in_effect = app.effect(idempotent=True)(submit)
+    in_effect = app.effect(idempotent="forever")(submit)
     fulfil.submit("old", id="old")
     mark_restored(cluster.location)
     app.journal.confirm_restored(look_up_for=0)

@@ -373,15 +373,14 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
     assert j.recover(intents=intents, on_unresolved="skip").reused == 10
 
 
-def test_recovery_stops_at_pruned_effect_with_different_guarantee(j: Journal, clock: Clock) -> None:
+def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, clock: Clock) -> None:
     j.append("s", 1, op_id="1")
     accept(j, "k")
     j.prune_effects(settled_before=clock.now + 1)
 
-    stopped = j.recover(intents=lambda committed: [Intent("k", run=unused())]).stopped
+    settled = j.recover(intents=lambda committed: [Intent("k", run=unused())])
 
-    assert stopped is not None
-    assert (stopped.key, stopped.reason) == ("k", "conflict")
+    assert (settled.stopped, settled.reused, settled.ran) == (None, 1, 0)
 
 
 # A full journal

@@ -309,8 +309,9 @@ def test_cleared_key_accepts_new_request_and_guarantee(j: Journal) -> None:
     j.clear_effect("k", reason="r")
 
     assert j.run_effect("k", lambda: "idempotent", request={"amount": 2}) == "idempotent"
+    assert [record.guarantee for record in j.effects()] == ["idempotent"]
     with pytest.raises(EffectConflictError):
-        accept(j, "k")
+        accept(j, "k", request={"amount": 1})
 
 
 def test_clearing_running_effect_raises(j: Journal) -> None:

@@ -29,7 +29,7 @@ def test_consumer_continues_after_awaiting_a_cancelled_task(path: Path, concurre
 
         async with journal.open_async(path) as j:
             event = await j.append("s", 1, op_id="1")
-            mail = Intent("mail", run=send, idempotent=True, permanent=(Exception,))
+            mail = Intent("mail", run=send, idempotent="forever", permanent=(Exception,))
             consumer = asyncio.create_task(
                 j.consume("mail", start="beginning", intents=lambda _: [mail], retry=FAST, concurrency=concurrency)
             )

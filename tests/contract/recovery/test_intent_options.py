@@ -68,9 +68,9 @@ def test_declined_order_does_not_ship_or_block_its_consumer(open_journal: Open) 
 
 
 @pytest.mark.parametrize("is_lazy", [False, True])
-@pytest.mark.parametrize("concurrency,idempotent", [(1, False), (1, True), (4, False)])
+@pytest.mark.parametrize("concurrency,idempotent", [(1, False), (1, "forever"), (4, False)])
 def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
-    open_journal: Open, is_lazy: bool, concurrency: int, idempotent: bool
+    open_journal: Open, is_lazy: bool, concurrency: int, idempotent: Any
 ) -> None:
     shop = Shop(idempotent=idempotent)
     intents = lazily(shop.intents) if is_lazy else shop.intents
@@ -80,7 +80,7 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
         first = j.recover(intents=intents, concurrency=concurrency)
         assert j.prune_effects(settled_before=time.time_ns()) == 2
 
-    shop.options = {"idempotent": not idempotent}
+    shop.options = {"idempotent": False if idempotent else "forever"}
     second = open_journal().recover(intents=intents, concurrency=concurrency)
 
     assert (first, first.ran, first.failed_permanently) == (last, 2, 1)
@@ -110,8 +110,8 @@ def test_decline_that_was_not_recorded_does_not_ship(j: Journal) -> None:
 def test_error_of_the_library_is_never_permanent(j: Journal, kind: type[Exception]) -> None:
     order(j, "1")
 
-    assert j.recover(intents=mail(raising(kind("1")), idempotent=True, permanent=Exception)).stopped
-    assert j.recover(intents=mail(idempotent=True)).ran == 1
+    assert j.recover(intents=mail(raising(kind("1")), idempotent="forever", permanent=Exception)).stopped
+    assert j.recover(intents=mail(idempotent="forever")).ran == 1
 
 
 def test_failure_of_a_nested_effect_is_not_permanent(j: Journal) -> None:
@@ -121,9 +121,9 @@ def test_failure_of_a_nested_effect_is_not_permanent(j: Journal) -> None:
     assert j.recover(intents=intents).stopped
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [False, "forever"])
 @pytest.mark.parametrize("reconcile", [None, lambda _: None])
-def test_idempotent_decides_whether_an_attempt_is_repeated(j: Journal, idempotent: bool, reconcile: object) -> None:
+def test_idempotent_decides_whether_an_attempt_is_repeated(j: Journal, idempotent: Any, reconcile: object) -> None:
     order(j, "1")
     j.recover(intents=mail(raising(Boom()), idempotent=idempotent, reconcile=reconcile))
 
@@ -138,7 +138,7 @@ def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinishe
     order(j, "2")
     j.recover(intents=mail(raising(Boom()), idempotent=False))
 
-    settled = j.recover(intents=mail(idempotent=True))
+    settled = j.recover(intents=mail(idempotent="forever"))
 
     assert settled.stopped
     assert (settled.reused, settled.ran, settled.stopped.reason) == (1, 0, "conflict")
@@ -146,8 +146,7 @@ def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinishe
 
 def test_invalid_option_raises_before_the_effect_starts(j: Journal) -> None:
     mistakes: list[tuple[dict[str, Any], type[Exception], str]] = [
-        ({"idempotent": "no"}, TypeError, "must be a bool"),
-        ({"idempotent": False, "idempotency_window": 60}, ValueError, "contradicts"),
+        ({"idempotent": "no"}, ValueError, "must be a duration"),
         ({"permanent": DeclinedError()}, TypeError, "subclass of Exception"),
         ({"permanent": (DeclinedError, NotPerformed)}, ValueError, "cannot include NotPerformed"),
     ]
@@ -159,7 +158,7 @@ def test_invalid_option_raises_before_the_effect_starts(j: Journal) -> None:
     assert not list(j.effects())
 
 
-@pytest.mark.parametrize("options", [{}, {"idempotent": True}, {"reconcile": str}, {"idempotency_window": 60}])
+@pytest.mark.parametrize("options", [{}, {"idempotent": "forever"}, {"reconcile": str}, {"idempotent": 60}])
 def test_undeclared_intent_is_logged_once_by_recover_and_by_a_consumer(
     open_journal: Open, options: dict[str, Any]
 ) -> None:

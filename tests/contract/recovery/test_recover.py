@@ -356,11 +356,18 @@ def test_duplicate_key_in_operation_runs_once(j: Journal) -> None:
     assert phases(j, "k") == ["intent", "accepted"]
 
 
-@pytest.mark.parametrize("again", [effect("k", request=2), Intent("k", unused(), request=1)])
-def test_conflicting_duplicate_key_stops_recovery(j: Journal, again: Intent) -> None:
+def test_duplicate_key_with_another_guarantee_runs_once(j: Journal) -> None:
     append(j, "a")
 
-    settled = j.recover(intents=lambda c: [effect("k", request=1), again])
+    settled = j.recover(intents=lambda c: [effect("k", request=1), Intent("k", unused(), request=1)])
+
+    assert (settled, settled.ran, settled.stopped) == (1, 1, None)
+
+
+def test_conflicting_duplicate_key_stops_recovery(j: Journal) -> None:
+    append(j, "a")
+
+    settled = j.recover(intents=lambda c: [effect("k", request=1), effect("k", request=2)])
 
     assert settled.stopped is not None
     assert (int(settled), settled.ran, settled.stopped.reason) == (0, 1, "conflict")
@@ -518,8 +525,19 @@ def test_recovery_shares_a_run_in_flight_in_this_process(j: Journal) -> None:
     assert blocker.count == 1
 
 
-@pytest.mark.parametrize("kind", ["request", "guarantee"])
-@pytest.mark.parametrize("phase", ["accepted", "open", "failed"])
+@pytest.mark.parametrize("phase, reused, ran", [("accepted", 1, 0), ("failed", 0, 1)])
+def test_guarantee_may_change_if_no_attempt_is_in_doubt(j: Journal, phase: str, reused: int, ran: int) -> None:
+    append(j, "a")
+    LEAVE[phase](j, ("k", "a"))
+
+    settled = j.recover(0, intents=intent_per_operation(Stub("sent")))
+
+    assert (settled.stopped, settled.reused, settled.ran) == (None, reused, ran)
+
+
+@pytest.mark.parametrize(
+    "phase, kind", [("accepted", "request"), ("open", "request"), ("failed", "request"), ("open", "guarantee")]
+)
 def test_changed_request_or_guarantee_stops_recovery(j: Journal, phase: str, kind: str) -> None:
     append(j, "a", "b")
     LEAVE[phase](j, ("k", "a"), request=1)
@@ -576,12 +594,12 @@ def with_uncertain(j: Journal, *, when: str) -> Intents:
 
 
 @pytest.mark.parametrize("when", ["before", "during recovery"])
-@pytest.mark.parametrize("policy", ["accept", "callable"])
+@pytest.mark.parametrize("policy", ["continue", "callable"])
 def test_accept_policy_continues_past_uncertain_effect(j: Journal, when: str, policy: Any) -> None:
     intents = with_uncertain(j, when=when)
     policies: dict[str, dict[str, Any]] = {
-        "accept": {"on_uncertain": "accept"},
-        "callable": {"on_uncertain": lambda *_: "accept"},
+        "continue": {"on_uncertain": "continue"},
+        "callable": {"on_uncertain": lambda *_: "continue"},
     }
 
     settled = j.recover(0, intents=intents, **policies[policy])
@@ -606,7 +624,7 @@ def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: An
 
 def test_on_uncertain_receives_intent_and_record(j: Journal) -> None:
     intents = with_uncertain(j, when="before")
-    policy = Stub("accept")
+    policy = Stub("continue")
 
     j.recover(0, intents=intents, on_uncertain=policy)
 
@@ -622,7 +640,8 @@ def test_on_unresolved_is_not_called_for_uncertain_effect(j: Journal) -> None:
     policy = unused()
 
     assert (
-        j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved=policy, on_uncertain="accept") == 1
+        j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved=policy, on_uncertain="continue")
+        == 1
     )
     assert policy.count == 0
 
@@ -640,7 +659,7 @@ def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -
     assert (settled, settled.stopped, settled.uncertain, settled.ran) == (2, None, 1, 1)
 
 
-@pytest.mark.parametrize("policy", ["accept", "stop"])
+@pytest.mark.parametrize("policy", ["continue", "stop"])
 @pytest.mark.parametrize("reconcile", [None, Stub()], ids=["run_effect", "effect"])
 def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: Any, policy: Any) -> None:
     append(j, "a", "b")
@@ -710,7 +729,7 @@ def test_callback_exception_leaves_no_unfinished_effect(j: Journal, source: str)
 
     assert caught.value is boom
     assert j.unfinished() == []
-    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="accept") == 3
+    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="continue") == 3
 
 
 @pytest.mark.parametrize("error", [Boom("no"), KeyboardInterrupt(), GeneratorExit()], ids=repr)
@@ -737,7 +756,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
 
     assert j.record(("k", "c")) is None
     assert [record.phase for record in j.effects(phase="intent")] == []
-    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="accept") == 3
+    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="continue") == 3
 
 
 def test_reentrant_call_during_recovery_raises(j: Journal) -> None:

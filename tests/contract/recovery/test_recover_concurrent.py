@@ -206,7 +206,7 @@ def test_result_matches_sequential_recovery(j: Journal, open_journal: Any, tmp_p
                 )
             ],
             concurrency=concurrency,
-            on_uncertain="accept",
+            on_uncertain="continue",
         )
         assert settled.stopped is None
         return int(settled), counts(settled), [phases(handle, key) for key in keys.values()]
@@ -554,7 +554,7 @@ def test_stop_cancels_wait_for_other_process(
 # Policies
 
 
-@pytest.mark.parametrize("policy", ["accept", "stop"])
+@pytest.mark.parametrize("policy", ["continue", "stop"])
 @pytest.mark.parametrize("when", ["before", "during recovery"])
 def test_on_uncertain_policy_is_applied(j: Journal, when: str, policy: Any) -> None:
     append(j, *range(6))
@@ -563,7 +563,7 @@ def test_on_uncertain_policy_is_applied(j: Journal, when: str, policy: Any) -> N
 
     settled = j.recover(0, intents=intent_per_operation(Stub("m"), Stub(None)), on_uncertain=policy, concurrency=3)
 
-    if policy == "accept":
+    if policy == "continue":
         assert (settled, settled.stopped, counts(settled)) == (6, None, (4, 0, 0, 2, 0))
     else:
         assert stop_of(settled) == (2, 3, ("k", 2), "uncertain")
@@ -686,7 +686,7 @@ def test_callback_error_waits_for_earlier_operations(j: Journal, source: str) ->
     def on_uncertain(intent: Intent, record: Any) -> Any:
         if source == "on_uncertain":
             raise booms[4]
-        return "accept"
+        return "continue"
 
     def each(number: int) -> Iterator[Any]:
         yield effect(("k", number))

@@ -66,7 +66,7 @@ def test_event_that_is_appended_during_the_call_is_left_for_the_next(j: Journal)
     [
         {"limit": 1},
         {"stream": "orders"},
-        {"intents": lambda event: [Intent("mail", lambda: 1 / 0, idempotent=True)] if event.op_id == "2" else []},
+        {"intents": lambda event: [Intent("mail", lambda: 1 / 0, idempotent="forever")] if event.op_id == "2" else []},
     ],
     ids=["limit", "stream", "stop"],
 )

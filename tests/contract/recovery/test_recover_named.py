@@ -263,7 +263,7 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
 
 
 def test_call_sleeps_only_through_grace_periods_that_fit(open_journal: Open, clock: Clock) -> None:
-    mailer = Mailer(open_journal(grace=0.1))
+    mailer = Mailer(open_journal(grace=0.1, uncertain_after_grace=True))
     lookup = Stub(None)
     mailer.declared = {"reconcile": lookup}
     mailer.order("ann")

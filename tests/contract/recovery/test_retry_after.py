@@ -19,7 +19,7 @@ Open = Callable[..., Journal]
 class Mailer:
     """Refuses the first request, and accepts the later ones."""
 
-    def __init__(self, delay: float, *, idempotent: bool = False) -> None:
+    def __init__(self, delay: float, *, idempotent: Any = False) -> None:
         self.delay = delay
         self.idempotent = idempotent
         self.called_at: list[float] = []
@@ -37,8 +37,8 @@ class Mailer:
         BackgroundCall(lambda: j.consume("receipts", intents=self.intents, start="beginning", retry=retry))
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
-def test_recover_reports_the_end_of_the_delay(open_journal: Open, idempotent: bool) -> None:
+@pytest.mark.parametrize("idempotent", [False, "forever"])
+def test_recover_reports_the_end_of_the_delay(open_journal: Open, idempotent: Any) -> None:
     j = open_journal(clock=lambda: START)
     j.append("orders", 1, op_id="1")
 

@@ -33,7 +33,7 @@ class Donated(events.Debited):  # type: ignore[misc]  # The example is not a pac
 if HAS_DONATIONS:
     events.Event |= Donated
 if BUG == "resends-mail":
-    mock.patch.object(App, "effect", partialmethod(App.effect, idempotent=True)).start()
+    mock.patch.object(App, "effect", partialmethod(App.effect, idempotent="forever")).start()
 
 bank: Any = importlib.import_module("bank")
 app = bank.app

@@ -37,7 +37,7 @@ def _reverse_the_effects(real: Any, event: Any) -> Any:
 
 
 BUGS: Final = {
-    "timeout counts as a refusal": Bug(AppCall, "classify", lambda *_: "not-performed", "was duplicated"),
+    "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
     "proof is ignored": Bug(AppCall, "ask", _ignore_the_answer, "needed an operator without cause"),
     "result of a mail is dropped": Bug(outcomes, "record_success", _drop_the_result, "no fault explains"),

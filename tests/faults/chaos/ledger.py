@@ -70,7 +70,7 @@ class Ledger:
                 key,
                 run=partial(self._send, action, key, "sync", is_idempotent=action == ENROL),
                 reconcile=None if action == ENROL else self._reconcile,
-                idempotent=action == ENROL,
+                idempotent="forever" if action == ENROL else False,
             )
             for key, action in effects_of(event).items()
         ]
@@ -81,7 +81,7 @@ class Ledger:
                 key,
                 run=partial(asyncio.to_thread, self._send, action, key, "async", is_idempotent=action == ENROL),
                 reconcile=None if action == ENROL else self._reconcile_async,
-                idempotent=action == ENROL,
+                idempotent="forever" if action == ENROL else False,
             )
             for key, action in effects_of(event).items()
         ]

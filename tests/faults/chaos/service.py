@@ -165,7 +165,7 @@ class Service:
 
     def _declare_handlers(self) -> None:
         app, port, charge = self.app, self._port, self._charge
-        reserve = self._effect("reserve", idempotent=True)
+        reserve = self._effect("reserve", idempotent="forever")
         mail = self._effect("mail")
         greetings = {f"greet-{n}": self._effect(f"greet-{n}", has_lookup=True) for n in range(self._release)}
 
@@ -174,7 +174,7 @@ class Service:
             fail_sometimes()
             return secrets.token_hex(4)
 
-        @app.effect(once_per=lambda key: key, idempotent=True, retry=RETRY)
+        @app.effect(once_per=lambda key: key, idempotent="forever", retry=RETRY)
         async def restock(key: str) -> Receipts:
             return {key: await asyncio.to_thread(send, port, "restock", key, "", is_idempotent=True)}
 
@@ -244,19 +244,19 @@ class Service:
 
     def _declare_limited_handlers(self) -> None:
         app, charge = self.app, self._charge
-        pack = self._effect("pack", idempotent=True)
+        pack = self._effect("pack", idempotent="forever")
         carrier = app.limit("carrier", rate=RATES["ship"], concurrency=CONCURRENCY["ship"])
         ship = self._effect("ship", has_lookup=True, limit=carrier)
-        render = self._effect("render", idempotent=True)
+        render = self._effect("render", idempotent="forever")
         endpoints = app.limit("endpoints", rate=RATES["hook"])
         hook = self._effect("hook", has_lookup=True, limit=endpoints.by(lambda text: text))
         office = app.limit("office", concurrency=CONCURRENCY["stamp"])
-        stamp = self._effect("stamp", idempotent=True, once_per=lambda key: key, limit=office)
-        issue = self._effect("issue", idempotent=True, limit=office)
+        stamp = self._effect("stamp", idempotent="forever", once_per=lambda key: key, limit=office)
+        issue = self._effect("issue", idempotent="forever", limit=office)
         tenants = app.limit("tenants", concurrency=CONCURRENCY["render"])
         packers = app.limit("packers", concurrency=CONCURRENCY["pack"] - self._release % 2)
         presses = app.limit("presses", concurrency=CONCURRENCY["proof"])
-        proof = self._effect("proof", idempotent=True, limit=presses)
+        proof = self._effect("proof", idempotent="forever", limit=presses)
         print_ = self._effect("print", has_lookup=True, limit=presses)
 
         @self._handler()

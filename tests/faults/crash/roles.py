@@ -275,7 +275,7 @@ def recover(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
                 settled = j.recover(
                     before,
                     intents=workspace.intents,
-                    on_uncertain="accept",
+                    on_uncertain="continue",
                     limit=rng.randrange(1, 500),
                     concurrency=rng.choice([1, 4]),
                 )

@@ -149,7 +149,7 @@ class FinalState(msgspec.Struct, frozen=True):
 def inspect_journal(workspace: SoakWorkspace) -> FinalState:
     """Recover from position 0 and read the whole journal."""
     with workspace.open() as j:
-        settled = j.recover(intents=workspace.intents, on_uncertain="accept")
+        settled = j.recover(intents=workspace.intents, on_uncertain="continue")
         records = {repr(record.key): record for record in j.effects()}
         return FinalState(
             recovery={"ran": settled.ran, "reconciled": settled.reconciled, "reused": settled.reused},

@@ -38,7 +38,9 @@ def work(workspace: Workspace, name: str, seed: int) -> None:
 
 def catch_up(j: journal.Journal, workspace: Workspace) -> None:
     """Recover from the saved cursor and save the new one."""
-    settled = j.recover(j.cursor(CURSOR), intents=Service(workspace, check_intent=False).intents, on_uncertain="accept")
+    settled = j.recover(
+        j.cursor(CURSOR), intents=Service(workspace, check_intent=False).intents, on_uncertain="continue"
+    )
     if settled > j.cursor(CURSOR):
         j.save_cursor(CURSOR, settled)
 

@@ -142,7 +142,7 @@ class Service:
         )
         self._functions: dict[str, Any] = {}
         self._declare(app.effect, "send", providers.perform, permanent=Declined)
-        self._declare(app.effect, "put", partial(providers.perform, deduplicates=True), idempotent=True)
+        self._declare(app.effect, "put", partial(providers.perform, deduplicates=True), idempotent="forever")
         self._declare(app.effect, "notify", providers.perform, on_uncertain="raise")
         self._declare(app.effect, "offer", providers.perform, on_exhausted="raise", retry=Retry(2, initial=0.02))
         self._declare(app.step, "decide", providers.decide)

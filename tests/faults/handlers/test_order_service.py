@@ -54,7 +54,7 @@ def close(tx: Transaction, order: str, status: str) -> None:
 def create_app(path: str, clock: ManualClock, cards: FakeProvider) -> App:
     app = App(path, state=[orders, stock], clock=clock, concurrency=1)
 
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     def charge(order: str) -> str:
         return cards.deliver(current_attempt().key)
 

@@ -162,10 +162,10 @@ class Shop:
             return self._provider.look_up(action, order)
 
         options: dict[str, Any] = {"permanent": DeclinedError, "retry": RETRY, "run_timeout": RUN_TIMEOUT_SECONDS}
-        effects = {
-            kind: self.app.effect(name=f"{action}_{kind}", idempotent=kind == "idempotent", **options)(send)
-            for kind in KINDS
-        }
+        effects = {}
+        for kind in KINDS:
+            options["idempotent"] = "forever" if kind == "idempotent" else False
+            effects[kind] = self.app.effect(name=f"{action}_{kind}", **options)(send)
         effects["queryable"].reconcile(look_up)
         return effects
 

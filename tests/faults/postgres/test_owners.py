@@ -55,7 +55,7 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
 ) -> None:
     """The owner's system clock is an hour behind, and each `reconcile` takes an hour."""
     now = time.time_ns()
-    j = open_journal(clock=lambda: now, wait_timeout=0)
+    j = open_journal(clock=lambda: now, wait_timeout=0, uncertain_after_grace=True)
 
     def call(key: str) -> Any:
         nonlocal now

@@ -174,7 +174,8 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
             yield from (f"verify: {finding}" for finding in j.verify())
             yield from hidden_events(j)
             first, second = (
-                j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="accept") for _ in range(2)
+                j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="continue")
+                for _ in range(2)
             )
             if first.stopped or second.stopped or second.ran or second.reconciled:
                 yield f"the first recovery returned {first!r} and the second {second!r}"

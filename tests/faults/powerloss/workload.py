@@ -93,7 +93,7 @@ class Service:
 
     def recover(self) -> None:
         """Recover and save the cursor."""
-        settled = self._journal.recover(self._journal.floor(), intents=self._providers.intents, on_uncertain="accept")
+        settled = self._journal.recover(self._journal.floor(), intents=self._providers.intents, on_uncertain="continue")
         self._journal.save_cursor("recovered", settled, stream=STREAM)
         self._emit("saved", int(settled))
 

@@ -368,7 +368,7 @@ class Model:
         if old is None:
             new = Record(key, guarantee, "intent", 1, self.now, fingerprint(request), event_position=event_position)
         else:
-            new = replace(old, phase="intent", attempts=old.attempts + 1, reason=None, via=None)
+            new = replace(old, guarantee=guarantee, phase="intent", attempts=old.attempts + 1, reason=None, via=None)
             new = replace(
                 new, event_position=event_position or old.event_position, has_doubtful_attempt=old.may_have_happened
             )
@@ -399,11 +399,13 @@ class Model:
         self.records[key] = replace(record, reason=reason)
 
     def conflicts(self, key: Key, guarantee: str, request: Any) -> bool:
-        """Return whether the key was recorded with a different guarantee or request."""
+        """Return whether the key was recorded with a different request, or is in doubt under another guarantee."""
         record, asked = self.records.get(key), fingerprint(request)
         if record is None:
             return False
-        return record.guarantee != guarantee or (asked is not None and record.request not in (None, asked))
+        if record.may_have_happened and record.guarantee != guarantee:
+            return True
+        return asked is not None and record.request not in (None, asked)
 
     def _outcome(self, key: Key) -> tuple[Any, ...]:
         record = self.records[key]

@@ -122,5 +122,5 @@ def crash_in(path: str, now: int, method: str, arguments: Any) -> None:
             cursor,
             intents=lambda c: [intent_of(j, p, calls) for p in planned(plan, c)],
             stream=stream,
-            on_uncertain="accept",
+            on_uncertain="continue",
         )

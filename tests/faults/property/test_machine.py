@@ -524,7 +524,7 @@ class JournalMachine(RuleBasedStateMachine):
         stream=st.sampled_from([None, None, *STREAMS]),
         limit=st.one_of(st.none(), st.integers(1, 4)),
         constant=st.sampled_from([None, "retry", "retry", "retry", "skip"]),
-        on_uncertain=st.sampled_from(["accept", "accept", "stop"]),
+        on_uncertain=st.sampled_from(["continue", "continue", "stop"]),
     )
     def recover(
         self,
@@ -583,7 +583,7 @@ class JournalMachine(RuleBasedStateMachine):
             )
 
     @precondition(lambda self: self.model.operations)
-    @rule(seed=seeds, on_uncertain=st.sampled_from(["accept", "accept", "stop"]))
+    @rule(seed=seeds, on_uncertain=st.sampled_from(["continue", "continue", "stop"]))
     def recover_everything(self, seed: int, on_uncertain: str) -> None:
         """Recover as a service does at startup."""
         self.recover(seed=seed, number=1, stream=None, limit=None, constant="retry", on_uncertain=on_uncertain)
@@ -661,7 +661,7 @@ class JournalMachine(RuleBasedStateMachine):
                 lambda o: planned(plan, o),
                 stream=None,
                 on_unresolved=lambda _: "retry",
-                on_uncertain=lambda _: "accept",
+                on_uncertain=lambda _: "continue",
                 limit=None,
             ),
             "recover",

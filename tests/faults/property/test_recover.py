@@ -113,7 +113,7 @@ def stop_of(settled: Settled) -> tuple[Any, ...]:
     implied=operations,
     concurrency=st.integers(2, 5),
     on_unresolved=st.sampled_from(["retry", "retry", "retry", "retry", "skip"]),
-    on_uncertain=st.sampled_from(["accept", "accept", "stop"]),
+    on_uncertain=st.sampled_from(["continue", "continue", "stop"]),
 )
 def test_concurrent_recovery_matches_sequential_recovery(
     kinds: list[str], implied: list[list[int]], concurrency: int, on_unresolved: str, on_uncertain: str

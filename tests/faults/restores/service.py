@@ -66,7 +66,7 @@ def declare_effects(app: App, provider: Provider, action: str) -> Callable[[Orde
     def new_reference() -> str:
         return uuid.uuid4().hex
 
-    @app.effect(name=f"{action}_idempotent", idempotent=True, **options)
+    @app.effect(name=f"{action}_idempotent", idempotent="forever", **options)
     def idempotent(order: Order, _reference: str) -> str:
         return provider.send(order)
 
@@ -172,12 +172,12 @@ class Service:
 
     def recover(self) -> bool:
         """Run the effects of the route `recover`, and return whether it has reached the end."""
-        return not self.app.journal.recover(intents=self._intents, stream="recover", on_uncertain="accept").stopped
+        return not self.app.journal.recover(intents=self._intents, stream="recover", on_uncertain="continue").stopped
 
     def consume(self) -> None:
         """Start the consumer, and wait until it has caught up. It ends when the app is closed."""
         j = self.app.journal
-        options = {"stream": "consume", "start": "beginning", "on_uncertain": "accept", "retry": RETRY}
+        options = {"stream": "consume", "start": "beginning", "on_uncertain": "continue", "retry": RETRY}
         threading.Thread(target=j.consume, args=["orders"], kwargs={"intents": self._intents, **options}).start()
         events = list(j.read("consume"))
         j.wait_for_cursor("orders", events[-1].position if events else 0, TIMEOUT_SECONDS)
@@ -268,7 +268,7 @@ class Service:
             order.name,
             run=partial(self.provider.send, order),
             reconcile=(lambda _: self.provider.look_up(order)) if order.kind in LOOKUP_KINDS else None,
-            idempotent=order.kind == "idempotent",
+            idempotent="forever" if order.kind == "idempotent" else False,
         )
 
     def _call(self, order: Order) -> None:

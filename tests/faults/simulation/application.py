@@ -95,7 +95,7 @@ class AppProcess(Process):
         effect = self.app.effect(
             name=name,
             once_per=(lambda order: effect_key(name, order, is_new=True)[1]) if is_keyed else None,
-            idempotent=example.window or example.deduplicates,
+            idempotent=example.idempotent,
             retry=sim.retry,
             permanent=Declined,
             on_uncertain=sim.on_uncertain[name],

@@ -183,6 +183,8 @@ class Audit:
             return "success with a rejected result was discarded"
         if last.reason == "permanent":
             return "permanent failure was replaced without an operator"
+        if last.reason == "refusal-unconfirmed":
+            return self._refusal_problem(process, key, entry, last)
         if phase is INTENT:
             window = self.sim.providers[key].window
             first = _first_remembered([*history, entry], window)
@@ -195,6 +197,16 @@ class Audit:
         if entry.via is VIA_RECONCILE:
             return self._answer_problem(process, key, entry, last)
         return self._ending_problem(process, entry, last)
+
+    def _refusal_problem(
+        self, process: Process, key: Any, entry: StoredEffectEvent, last: StoredEffectEvent
+    ) -> str | None:
+        """Check the event after a refusal that may hide an earlier attempt. Only a lookup can decide it."""
+        if entry.phase is INTENT:
+            return "refused effect was sent again"
+        if entry.phase is ACCEPTED:
+            return "refused effect was accepted without an operator"
+        return self._answer_problem(process, key, entry, last)
 
     def _ending_problem(self, process: Process, entry: StoredEffectEvent, last: StoredEffectEvent) -> str | None:
         if last.phase is not INTENT:
@@ -218,7 +230,8 @@ class Audit:
         position, asked_at = self._lookups.get((process, key), (0, 0))
         if position != self.position(key):
             return "answer about an earlier event was recorded"
-        if entry.phase is ACCEPTED:
+        is_found_after_refusal = last.reason == "refusal-unconfirmed" and entry.proof
+        if entry.phase is ACCEPTED or is_found_after_refusal:
             return None
         if entry.phase is UNCERTAIN and provider.lookup != "queryable":
             return "uncertain although the provider knows"

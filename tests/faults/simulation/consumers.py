@@ -82,7 +82,7 @@ class ConsumerSimulation(EffectSimulation):
             return [provider.intent for provider in self.providers_of(event)]
 
         concurrency = self.random.choice((1, 1, 4))
-        self._serve("consume", intents=intents, start="beginning", on_uncertain="accept", concurrency=concurrency)
+        self._serve("consume", intents=intents, start="beginning", on_uncertain="continue", concurrency=concurrency)
 
     def _project(self) -> None:
         previous = 0

@@ -95,7 +95,7 @@ class EffectSimulation(Simulation):
         elif provider.lookup:  # Only an `Intent` has both a window and `reconcile`.
             self._recover()
         else:
-            options = {"retry_failed": self.chance(0.9), "idempotency_window": provider.window}
+            options = {"retry_failed": self.chance(0.9), "idempotent": provider.idempotent}
             call = methodcaller("run_effect", key, provider.run, **options)
             self.start("run_effect", call, check, (*EFFECT_ERRORS, Boom, journal.NotPerformed))
 
@@ -164,7 +164,7 @@ class Recovery:
     """One call of `recover`, with its callbacks."""
 
     def __init__(self, sim: EffectSimulation, after: int = 0, **options: Any) -> None:
-        self.options = {"on_uncertain": "accept", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
+        self.options = {"on_uncertain": "continue", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
         self.seen: dict[int, Any] = {}
         self._sim = sim
         self._after = after
@@ -213,7 +213,7 @@ class Recovery:
 
     def on_uncertain(self, intent: Intent, _: Any) -> str:
         """Answer at random."""
-        return self._answer(intent, ["accept", "accept", "stop"])
+        return self._answer(intent, ["continue", "continue", "stop"])
 
     def _answer(self, intent: Intent, choices: list[str]) -> str:
         self._sim.may_raise()

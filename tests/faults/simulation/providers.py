@@ -59,10 +59,17 @@ class Provider:
         return f"receipt for {self.key}"
 
     @property
+    def idempotent(self) -> Any:
+        """The value of the option of that name."""
+        if not self.deduplicates:
+            return False
+        return self.window or "forever"
+
+    @property
     def intent(self) -> Intent:
         timing: dict[str, Any] = {"grace": self.grace, "run_timeout": self.run_timeout}
         reconcile = self.reconcile if self.lookup else None
-        return Intent(self.key, self.run, reconcile, idempotency_window=self.window, **timing)
+        return Intent(self.key, self.run, reconcile, idempotent=self.idempotent, **timing)
 
     def run(self) -> Any:
         """Send a request and wait for the reply."""

@@ -177,7 +177,7 @@ def mail(customer: str, topic: str, subject: str) -> None:
     smtp.send(lambda: smtplib.SMTP(os.environ["SMTP_HOST"], local_hostname="localhost", timeout=60), message)
 
 
-@app.effect(idempotent=True)
+@app.effect(idempotent="forever")
 def erase_contact(customer: str) -> None:
     stream = f"contact-{customer}"
     event = app.journal.append(stream, Forgotten(customer), op_id="forgotten")

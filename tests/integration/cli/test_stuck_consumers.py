@@ -173,7 +173,7 @@ def test_effect_that_may_have_happened_is_skipped_with_force(receipts: Receipts,
         raise OSError("550 no such mailbox")
 
     def intents(event: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(event.effect_key("mail"), send, idempotent=reason == "failed")]
+        return [journal.Intent(event.effect_key("mail"), send, idempotent="forever" if reason == "failed" else False)]
 
     with ThreadPoolExecutor() as pool, journal.open(receipts.location) as j:
         j.append("orders", "gone", op_id="order")
@@ -203,7 +203,7 @@ def test_printed_command_resolves_a_result_that_cannot_be_stored(receipts: Recei
     charge = Stub(object())
 
     def fees(event: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(event.effect_key("fee"), run=charge, idempotent=True)]
+        return [journal.Intent(event.effect_key("fee"), run=charge, idempotent="forever")]
 
     receipts.order("ann")
     with journal.open(receipts.location) as j:

@@ -287,7 +287,7 @@ def reacted(tmp_path: Path) -> Path:
     def mail(guest: str) -> None:
         raise ConnectionError("[bold]503\x1b[2J\nforged " + "利用できません " * 25 + "last-word")
 
-    @service.effect(idempotent=True, retry=journal.Retry(initial=3000))
+    @service.effect(idempotent="forever", retry=journal.Retry(initial=3000))
     def push() -> None:
         raise ConnectionError("503")
 

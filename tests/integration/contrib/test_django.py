@@ -74,7 +74,7 @@ def run_sql(statement):
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else cursor.rowcount
 
-@app.effect(once_per=lambda order: order, idempotent=True, exclude=["fails"])
+@app.effect(once_per=lambda order: order, idempotent="forever", exclude=["fails"])
 def pay(order: int, fails: str = "") -> int:
     def add():
         return run_sql(f"INSERT INTO payments VALUES ({order})") // (fails != "before the commit")

@@ -136,7 +136,7 @@ def helpers(app: App) -> Iterator[RoundTrip]:
         sql.install(database)
         changed: set[str] = set()
 
-        @app.effect(once_per=lambda name: name, idempotent=True)
+        @app.effect(once_per=lambda name: name, idempotent="forever")
         def change(name: str, value: Any) -> Any:
             if name in changed:
                 return sql.once(database, lambda: "repeated")

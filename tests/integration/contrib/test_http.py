@@ -99,7 +99,7 @@ def unreachable() -> str:
 def test_job_retries_under_one_key_until_the_request_succeeds(app: App, clock: ManualClock, server: Server) -> None:
     request = httpx.Request("POST", server.url, content=b"order")
 
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     def ship() -> str:
         with httpx.Client(verify=TLS) as client:
             http.send(client, request)
@@ -324,7 +324,7 @@ def test_refused_token_after_a_server_error_proves_nothing(post: Post, server: S
 def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Server, status: int, expected: type) -> None:
     events: list[str] = []
 
-    @app.effect(once_per=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent="forever")
     def ship() -> None:
         with httpx.Client(verify=TLS, event_hooks={"response": [httpx.Response.raise_for_status]}) as client:
             extensions = {"trace": lambda event, _: events.append(event)}
@@ -339,7 +339,7 @@ def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Serve
 
 
 def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     def ship() -> None:
         client: Any = httpx.AsyncClient(verify=TLS)
         http.send(client, httpx.Request("POST", server.url))

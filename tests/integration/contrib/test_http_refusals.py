@@ -83,7 +83,7 @@ def checkout(service: Service, charge: Charge, lookup: Any = None) -> Any:
 
 def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
     return [
-        Intent("charge", charge, idempotency_window=DAY, permanent=http.Rejected),
+        Intent("charge", charge, idempotent=DAY, permanent=http.Rejected),
         Intent("ship", lambda: "shipped", idempotent=False),
     ]
 
@@ -251,7 +251,7 @@ def test_recover_stays_at_a_refused_effect_until_it_is_resolved(
     server.script += [502, 404]
     j.append("orders", 1, op_id="a")
     intents = partial(charge_and_ship, charge)
-    recover = partial(j.recover, intents=intents, on_uncertain="accept", on_unresolved=on_unresolved)
+    recover = partial(j.recover, intents=intents, on_uncertain="continue", on_unresolved=on_unresolved)
     for pause, reason in [(0, "failed"), (0, "failed"), (DAY, "uncertain"), (0, "uncertain")]:
         clock.advance(pause)
         stopped = recover().stopped
@@ -279,7 +279,7 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
     event = j.append("orders", 1, op_id="a")
     retry = Retry(initial=0.01, maximum=0.01)
     with ThreadPoolExecutor() as pool, closing(j):
-        pool.submit(j.consume, "orders", intents=intents, start="beginning", on_uncertain="accept", retry=retry)
+        pool.submit(j.consume, "orders", intents=intents, start="beginning", on_uncertain="continue", retry=retry)
         for _ in ("502", "404", "becomes uncertain", "stays uncertain"):
             passes.get(timeout=30)
         (record,) = j.effects()
@@ -298,7 +298,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.append("new", Placed(), op_id="1")
         server.script = [502, 404, 400]
-        intent = Intent("charge", charge, idempotent=True, permanent=http.Rejected)
+        intent = Intent("charge", charge, idempotent="forever", permanent=http.Rejected)
 
         for reason in ("run-failed", "refused", "permanent"):
             shop.j.recover(intents=lambda _: [intent], stream="new")

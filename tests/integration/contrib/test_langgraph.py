@@ -326,7 +326,7 @@ def test_idempotent_tool_keeps_its_key(app: App, error: type[Exception], is_asyn
         """Refund an order."""
         return refund(order)
 
-    effect = at_most_once(app, once_per=by_order, idempotent=True)(refund_async if is_async else refund)
+    effect = at_most_once(app, once_per=by_order, idempotent="forever")(refund_async if is_async else refund)
     graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
     try:
         state = invoke(graph, PROMPT, is_async)
@@ -351,7 +351,7 @@ def test_idempotent_tool_stops_the_graph_if_its_answer_is_lost(app: App, key: An
         """Refund an order."""
         return refund(order)
 
-    effect = at_most_once(app, once_per=key, idempotent=True)(refund_async if is_async else refund)
+    effect = at_most_once(app, once_per=key, idempotent="forever")(refund_async if is_async else refund)
     graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
     with pytest.raises(EffectUnresolvedError):
         invoke(graph, PROMPT, is_async)

@@ -204,7 +204,9 @@ def test_job_sends_one_message_despite_refusals(app: App, clock: ManualClock, se
 
 def test_repeated_attempt_has_the_same_message_id(app: App, server: Server) -> None:
     message = new_message(Message_ID="<random@example.org>")
-    mail = app.effect(name="mail", once_per=lambda n: n, idempotent=True)(lambda n: smtp.send(server.connect, message))
+    mail = app.effect(name="mail", once_per=lambda n: n, idempotent="forever")(
+        lambda n: smtp.send(server.connect, message)
+    )
     server.faults = {FINAL: "disconnect"}
 
     with pytest.raises(smtplib.SMTPServerDisconnected):

@@ -207,13 +207,13 @@ def database(request: pytest.FixtureRequest) -> Any:
 def declare(app: App, client: Any, database: Database, *, begins: bool = False) -> Callable[..., Any]:
     """Return a function that makes one attempt of a payment. `afterwards` runs after the commit."""
 
-    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
+    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["then", "afterwards"])
     def pay(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
         result = client(database, begins, then)
         afterwards()
         return result
 
-    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
+    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["then", "afterwards"])
     async def pay_async(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
         result = await client(database, begins, then)
         afterwards()
@@ -290,7 +290,7 @@ def test_concurrent_attempt_waits_for_the_first(
 def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: Database) -> None:
     results: list[date] = []
 
-    @app.effect(once_per=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent="forever")
     def book() -> None:
         with on_sqlite.engine().connect() as db:
             results.append(sql.once(db, lambda: date(2027, 1, len(results) + 1), returns=date))
@@ -304,7 +304,7 @@ def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: 
 
 
 def test_result_that_cannot_be_stored_parks_the_job_and_names_the_effect(app: App) -> None:
-    @app.effect(idempotent=True)
+    @app.effect(idempotent="forever")
     def reserve() -> None:
         with contextlib.closing(sqlite3.connect(":memory:")) as db:
             sql.install(db)
@@ -329,7 +329,7 @@ def test_result_that_cannot_be_stored_undoes_the_change(app: App, on_sqlite: Dat
 
 
 def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> None:
-    @app.effect(once_per=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent="forever")
     def pay() -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
             with contextlib.suppress(Boom):
@@ -345,7 +345,7 @@ def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> No
 def pay_on(app: App) -> Callable[..., Any]:
     """Return an effect that uses its caller's connection."""
 
-    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["connection", "function"])
+    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["connection", "function"])
     def pay(connection: Any, function: Then = lambda: None, number: int = 1) -> Any:
         return sql.once(connection, function)
 
@@ -374,7 +374,7 @@ def test_transaction_of_the_caller_is_refused(pay_on: Callable[..., Any], on_sql
 def test_psycopg_transaction_of_the_caller_is_refused(
     app: App, pay_on: Callable[..., Any], on_postgres: Database
 ) -> None:
-    @app.effect(once_per=lambda: 1, idempotent=True, exclude=["connection"])
+    @app.effect(once_per=lambda: 1, idempotent="forever", exclude=["connection"])
     async def pay_async(connection: Any) -> None:
         await sql.once_async(connection, lambda: asyncio.sleep(0))
 
@@ -508,7 +508,7 @@ def test_id_that_is_reused_after_forget_after_makes_its_change_again(
     database, change = {"sqlite": (on_sqlite, with_sqlite3), "postgres": (on_postgres, with_psycopg)}[vendor]
     with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
 
-        @app.effect(idempotent=True)
+        @app.effect(idempotent="forever")
         def pay() -> Any:
             return change(database, False, lambda: "paid")
 
@@ -530,7 +530,7 @@ def test_child_of_a_reused_id_is_parked_until_its_younger_row_is_deleted(
     clock = ManualClock()
     with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
 
-        @app.effect(idempotent=True)
+        @app.effect(idempotent="forever")
         def pay() -> Any:
             return with_sqlite3(on_sqlite, False, lambda: "paid")
 
@@ -565,7 +565,7 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
 
     def open_app(name: str) -> Any:
         app = App(tmp_path / name, clock=clock, retention=60, forget_after=600)
-        pay = app.effect(name="pay", idempotent=True)(lambda: [with_sqlite3(on_sqlite, False, int), afterwards()])
+        pay = app.effect(name="pay", idempotent="forever")(lambda: [with_sqlite3(on_sqlite, False, int), afterwards()])
         work: Any = app.handler(name="work")(lambda _: pay())
         work.submit(1, id="a")
         return contextlib.closing(app)

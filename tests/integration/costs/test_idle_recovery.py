@@ -8,7 +8,7 @@ from journal import Committed, Intent
 
 
 def receipt(event: Committed) -> list[Intent]:
-    return [Intent(event.effect_key("receipt"), lambda: "sent", idempotent=True)]
+    return [Intent(event.effect_key("receipt"), lambda: "sent", idempotent="forever")]
 
 
 def calls_of_idle_recovery(path: Path, effects: int) -> int:

@@ -67,7 +67,7 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
     app.schedule(3_600, name="sweep")(lambda tick: None)
 
     def intents(event: Committed[Placed]) -> list[Intent]:
-        return [Intent(event.effect_key(name), run=lambda: None, idempotent=True) for name in ("mail", "receipt")]
+        return [Intent(event.effect_key(name), run=lambda: None, idempotent="forever") for name in ("mail", "receipt")]
 
     with contextlib.ExitStack() as stack:
         stack.callback(app.close)

@@ -192,7 +192,7 @@ def check_sql_once_works_without_create(url: str) -> None:
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             db.execute("CREATE TABLE forbidden ()")
 
-        @app.effect(once_per=lambda seat: seat, idempotent=True)
+        @app.effect(once_per=lambda seat: seat, idempotent="forever")
         def reserve(seat: int) -> int:
             return sql.once(db, lambda: seat)
 

@@ -44,7 +44,7 @@ def consume(j: Journal, intents: Any, **options: Any) -> BackgroundCall[None]:
 
 
 def mail(send: Any, **options: Any) -> Any:
-    return lambda event: [Intent(event.effect_key("mail"), run=send, idempotent=True, **options)]
+    return lambda event: [Intent(event.effect_key("mail"), run=send, idempotent="forever", **options)]
 
 
 def status(j: Journal) -> CursorStatus:

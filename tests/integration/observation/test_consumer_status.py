@@ -93,8 +93,8 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
                 raise error
 
         return [
-            journal.Intent(event.effect_key("charge"), charge, idempotent=True),
-            journal.Intent(event.effect_key("ship"), lambda: shipped.append(event.op_id), idempotent=True),
+            journal.Intent(event.effect_key("charge"), charge, idempotent="forever"),
+            journal.Intent(event.effect_key("ship"), lambda: shipped.append(event.op_id), idempotent="forever"),
         ]
 
     with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:

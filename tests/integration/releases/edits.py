@@ -21,6 +21,8 @@ class Rename(NamedTuple):
     new: str
 
 
-RENAMES: dict[str, list[Rename]] = {}
+RENAMES: dict[str, list[Rename]] = {
+    "v1.0": [Rename("idempotent=True", 'idempotent="forever"')],
+}
 
 EDITS: dict[str, list[Edit]] = {}

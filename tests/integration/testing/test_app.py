@@ -24,7 +24,7 @@ def find_mail() -> str | None:
     return mailer.find(current_attempt().key)
 
 
-@app.effect(idempotent=True)
+@app.effect(idempotent="forever")
 def mail_wrongly_declared_idempotent() -> str:
     return mailer.deliver(current_attempt().key)
 

@@ -41,7 +41,7 @@ def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[Any],
 
     with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
-        j.recover(intents=intents, on_uncertain="accept")
+        j.recover(intents=intents, on_uncertain="continue")
 
 
 def test_correct_reconcile_never_duplicates_or_loses() -> None:
@@ -346,7 +346,7 @@ def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[Any],
 
     with journal.open(path) as j:
         j.append_all("mail", [(key, {}) for key in "ab"])
-        j.recover(intents=intents, on_uncertain="accept")
+        j.recover(intents=intents, on_uncertain="continue")
 
 
 def deliver_then_time_out(provider: FakeProvider, key: str) -> Any:

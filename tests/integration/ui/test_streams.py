@@ -348,7 +348,7 @@ def test_pages_show_a_reactions_event_by_its_type_and_fields(page: Page, tmp_pat
 
 def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> None:
     j.append("orders", 1, op_id="1")
-    j.save_cursor("fees", j.recover(intents=lambda _: [Intent("fee", run=object, idempotent=True)]))
+    j.save_cursor("fees", j.recover(intents=lambda _: [Intent("fee", run=object, idempotent="forever")]))
 
     with mounted(j, allow_writes=True) as client:
         consumer = client.get("consumer", params={"name": "fees"}).raise_for_status().text

@@ -65,7 +65,7 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
             return send(invoice)
 
         name = "renamed" if (self.version, kind) == ("new", "queryable") else kind
-        declare = self.app.effect(name=name, idempotent=kind == "deduplicating")
+        declare = self.app.effect(name=name, idempotent="forever" if kind == "deduplicating" else False)
         effect = declare(send_async if self.version == "async" else send)
 
         @effect.reconcile

@@ -56,7 +56,7 @@ def recover(
     service = Service(workspace, check_intent=check_intent)
     with workspace.open() as j:
         settled = j.recover(
-            j.cursor(CURSOR) if from_saved_cursor else 0, intents=service.intents, on_uncertain="accept"
+            j.cursor(CURSOR) if from_saved_cursor else 0, intents=service.intents, on_uncertain="continue"
         )
         stop = settled.stopped
         recovery = RecoveryResult(

@@ -127,7 +127,7 @@ class Service:
 
         options: dict[str, Any] = {"retry": RETRY, "permanent": Declined}
         if name == "book":
-            options["idempotent"] = True
+            options["idempotent"] = "forever"
         elif name == "mail":
             options["match"] = ["who"]
         elif name == "charge" and self._batch.has_bug:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from unittest import mock
 
 from journal import App, Cancelled, EffectFailedError, Retry, WaitTimeoutError
-from journal._core.jobs.running.retries import AppCall
+from journal._core.effects import outcomes
 from tests.faults.crash.support.processes import send_to_parent
 from tests.faults.handlers.branches import in_threads
 from tests.faults.handlers.sagas.programs import generate
@@ -46,7 +46,9 @@ class Service:
         self.app = app = App(site.location, concurrency=AT_ONCE, grace=0)
         self._functions: dict[str, Any] = {}
         self._declare(app.effect, "book", partial(provider.perform, "booked"))
-        self._declare(app.effect, "reserve", partial(provider.perform, "booked", deduplicates=True), idempotent=True)
+        self._declare(
+            app.effect, "reserve", partial(provider.perform, "booked", deduplicates=True), idempotent="forever"
+        )
         self._declare(app.effect, "undo", partial(provider.perform, "undone"))
         self._declare(app.step, "check", partial(provider.perform, "checked"))
         for name in ("book", "book_async", "undo", "undo_async"):
@@ -102,7 +104,7 @@ class Service:
 def work(site: Site, *, has_bug: bool) -> None:
     """Run a worker until it is killed. With `has_bug`, a lost reply counts as a permanent failure."""
     if has_bug:
-        mock.patch.object(AppCall, "classify", return_value="permanent").start()
+        mock.patch.object(outcomes, "classify", return_value="permanent").start()
     with Service(site).app.worker():
         send_to_parent("started")
         signal.pause()

@@ -87,7 +87,7 @@ def _possible_calls(shop: Shop) -> list[str]:
     shop.call(Answer.SUCCEED)
     if len(shop.provider.requests) == requests:
         return [] if shop.j.head() == head else [Answer.SUCCEED]
-    if shop.kind.route == "intent":  # An intent has no permanent failures.
+    if shop.kind.route == "intent":  # This intent declares no permanent failures.
         return [answer for answer in Answer if answer is not Answer.DECLINE]
     return list(Answer)
 

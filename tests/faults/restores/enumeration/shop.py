@@ -15,6 +15,7 @@ from tests.faults.restores.enumeration.provider import RECEIPT, WINDOW_SECONDS, 
 
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
+_IDEMPOTENT: dict[str, Any] = {"plain": False, "idempotent": "forever", "expiring": WINDOW_SECONDS}
 _LENIENT = {"on_uncertain": "continue", "on_exhausted": "raise", "retry": Retry(attempts=2, jitter=False)}
 _ONCE = {"once_per": lambda order: order}
 ROUTES: dict[str, dict[str, Any]] = {
@@ -123,16 +124,15 @@ class Shop:
 
     def _declare(self) -> None:
         app = self._app
-        idempotent = {"plain": False, "idempotent": True, "expiring": WINDOW_SECONDS}[self.kind.guarantee]
 
-        @app.effect(idempotent=idempotent, permanent=DeclinedError, **ROUTES[self.kind.route])
+        @app.effect(idempotent=_IDEMPOTENT[self.kind.guarantee], permanent=DeclinedError, **ROUTES[self.kind.route])
         def ship(order: str) -> str:
             return self._send()
 
         if self.kind.lookup != "none":
             ship.reconcile(self._look_up)
 
-        @app.effect(idempotent=True)
+        @app.effect(idempotent="forever")
         def refund() -> None:
             self.provider.refund()
 
@@ -170,8 +170,7 @@ class Shop:
             ORDER,
             run=self._send,
             reconcile=None if self.kind.lookup == "none" else lambda _: self._look_up(),
-            idempotent=self.kind.guarantee != "plain",
-            idempotency_window=WINDOW_SECONDS if self.kind.guarantee == "expiring" else None,
+            idempotent=_IDEMPOTENT[self.kind.guarantee],
         )
         return [intent]
 

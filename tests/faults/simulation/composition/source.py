@@ -185,7 +185,7 @@ def _callee(application: Application, callee: Callee) -> str:
     options = _options(
         once_per=callee.is_once_per_customer and "lambda customer: customer, exclude=['job']",
         limit=_uses(callee.limits, application, "lambda customer: customer"),
-        idempotent=application.is_idempotent and not callee.is_step,
+        idempotent=application.is_idempotent and not callee.is_step and "'forever'",
         retry=callee.is_fragile and "Retry(attempts=1)",
         match=callee.wordings and ["customer", "job"],
     )
