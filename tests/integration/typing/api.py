@@ -73,6 +73,8 @@ def match_exhaustively(outcome: Accepted[Receipt] | Uncertain) -> str:
 
 def infer_results(j: Journal) -> None:
     assert_type(j.run_effect("mail-7", charge), str)
+    assert_type(j.run_effect("mail-7", charge, idempotent=timedelta(hours=23), permanent=KeyError), str)
+    assert_type(j.run_effect("mail-7", charge, idempotent="forever", not_performed=(KeyError, OSError)), str)
     assert_type(j.run_effect("mail-7", lambda: {"number": "7"}, returns=Receipt), Receipt)
     assert_type(j.run_effect("mail-7", charge, retry_failed=lambda record: record.attempts < 3), str)
     assert_type(j.step("plan-7", lambda: 7), int)
@@ -107,6 +109,7 @@ def decorate(app: App) -> None:
     assert_type(charge_card(7, cents=1200), str)
     assert_type(find_charge(7), str | None)
     assert_type(app.effect(charge)(), str)
+    assert_type(app.effect(key=lambda: ("charge", 7), idempotent="forever")(charge)(), str)
     assert_type(app.step(charge)(), str)
     assert_type(app.step(name="total")(charge_of)(order=7), dict[str, str])
     assert_type(fulfil.submit(7, id="7").result(), Receipt)
@@ -115,6 +118,8 @@ def decorate(app: App) -> None:
     app.step(charge_of)()  # type: ignore[call-arg]  # an order is missing
     fulfil.submit("7", id="7")  # type: ignore[arg-type]  # an order is a number
     app.effect(once_per="charge")  # type: ignore[call-overload]  # once_per must be a function
+    app.effect(idempotent="always")  # type: ignore[call-overload]  # neither a duration nor "forever"
+    app.effect(key="charge")  # type: ignore[call-overload]  # key must be a function
     app.effect(on_uncertain="ignore")  # type: ignore[call-overload]  # unknown policy
 
 
@@ -269,6 +274,9 @@ async def check_commands(j: Journal, a: AsyncJournal) -> None:
 def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect("charge-7", run=wrong, reconcile=find)  # type: ignore[arg-type]  # run takes no arguments
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
+    j.run_effect("mail-7", charge, idempotency_window=60)  # type: ignore[call-overload]  # unknown option
+    journal.Intent("mail-7", charge, idempotency_window=60)  # type: ignore[call-arg]  # unknown option
+    journal.Intent("mail-7", charge, on_uncertain="accept")  # type: ignore[arg-type]  # unknown policy
     j.run_effect("mail-7", wrong)  # type: ignore[arg-type]  # run takes no arguments
     journal.open("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
     journal.open_async("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
