@@ -5,6 +5,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ import journal
 from journal import Accepted, App, NotPerformed, Settled, current_attempt, errors
 from journal.admin import Admin
 from journal.testing import ManualClock
+from tests.support.apps import DAY
 from tests.support.handover import DeclinedError, Placed, declare_reaction, intents_for
 
 ORDERS = ("first", "second", "third")
@@ -192,6 +194,42 @@ def test_releases_that_take_turns_repeat_nothing(shop: Shop, state: str) -> None
     reach(shop, state, shop.run_consumer)
 
     finish(shop, state, take_turns)
+
+
+@pytest.mark.parametrize("is_in_doubt", [False, True], ids=["certain", "in doubt"])
+def test_rollback_after_retention_neither_repeats_nor_ships_a_refused_order(shop: Shop, is_in_doubt: bool) -> None:
+    def expire(*, is_cursor_kept: bool) -> list[str]:
+        shop.clock.advance(2 * DAY)
+        with shop.open() as j:
+            if not is_cursor_kept:
+                j.delete_cursor("orders")
+        shop.run_reaction(1, retention=timedelta(days=1))
+        with shop.open() as j:
+            return [record.phase for record in j.effects()]
+
+    shop.copy_cursor()
+    if is_in_doubt:
+        refuse_idempotent_charge(shop)
+    else:
+        shop.providers.faults["charge", "second"] = ["declined"]
+    shop.run_reaction()
+    assert expire(is_cursor_kept=True) == ["failed"]
+
+    settled = shop.run_consumer(1)
+
+    assert (settled.stopped, settled.ran, settled.failed_permanently) == (None, 0, 1)
+    shop.check(unpaid="second")
+    assert expire(is_cursor_kept=False) == []
+
+
+def refuse_idempotent_charge(shop: Shop) -> None:
+    """Leave the second order's charge as failed for good, after an attempt with an unknown outcome."""
+    shop.providers.faults["charge", "second"] = ["lost-request", "declined"]
+    key = shop.events[1].effect_key("charge")
+    with shop.open() as j:
+        for error in (TimeoutError, errors.EffectFailedError):
+            with pytest.raises(error):
+                j.run_effect(key, lambda: shop.providers.charge("second"), permanent=DeclinedError)
 
 
 def test_direct_call_shares_the_result_of_a_low_level_effect(app: App) -> None:
