@@ -9,6 +9,7 @@ import pytest
 
 import journal
 from journal import Accepted, App, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry, Uncertain
+from tests.contract.conftest import Facade
 from tests.support.cli import json_logger
 from tests.support.journals import leave_open
 from tests.support.stubs import START, Clock, RecordingLogger, Stub, unused
@@ -96,6 +97,22 @@ def test_other_answers_count_at_once(
     assert j.effect("k", run=unused(), reconcile=Stub(answer)) == outcome
 
 
+@pytest.mark.parametrize("options", [{}, {"grace": 60}], ids=repr)
+def test_passing_the_default_period_changes_nothing(facade: Facade, path: Path, clock: Clock, options: Any) -> None:
+    with facade.open(path, clock=clock, **options) as j:
+        leave_open(j, "k")
+
+        assert retry_at(j, Stub(NotPerformed())) == START + GRACE
+        assert j.effect("k", run=unused(), reconcile=Stub(None)) == Uncertain()
+
+
+def test_none_counts_at_once_if_the_effect_has_its_own_period(open_default: Open) -> None:
+    j = open_default()
+    leave_open(j, "k", grace=90)
+
+    assert j.effect("k", run=unused(), reconcile=Stub(None), grace=90) == Uncertain()
+
+
 def test_none_waits_with_uncertain_after_grace(open_default: Open) -> None:
     j = open_default(uncertain_after_grace=True)
     leave_open(j, "k")
@@ -167,6 +184,7 @@ def test_consumer_wakes_when_the_period_ends_and_is_not_stuck(open_default: Open
     assert (run.count, log.named("consumer_stuck")) == (2, [])
 
 
-def test_app_refuses_none_as_its_grace() -> None:
-    with pytest.raises(TypeError, match="grace"):
-        App(":memory:", grace=None)  # type: ignore[arg-type]  # deliberately invalid
+@pytest.mark.parametrize("create", [journal.open, App])
+def test_none_is_refused_as_the_default_period(create: Any) -> None:
+    with pytest.raises(TypeError, match="grace must be"):
+        create(":memory:", grace=None)

@@ -304,6 +304,27 @@ def test_cancelled_job_holds_its_order_value_while_its_uncertain_request_may_arr
     assert status(second) == COMPLETED
 
 
+@pytest.mark.parametrize(
+    "options, expected", [({}, ("waiting", "grace")), ({"uncertain_after_grace": False}, ("parked", "uncertain"))]
+)
+def test_next_job_waits_for_the_grace_period_whether_or_not_the_verdict_does(
+    site: Site, options: Any, expected: Any
+) -> None:
+    app, send = site.deploy(**options), Stub(TimeoutError(), None)
+    charge = app.effect(name="charge")(lambda: send())
+    charge.reconcile(lambda: None)
+    first, second = submit_each(add_handler(app, "work", lambda _: charge(), ordered_by=lambda _: 0), 1, 2)
+    site.recover()
+    site.recover(after=10)
+    assert status(first) == expected
+
+    first.cancel()
+    site.recover(after=49)
+    assert status(second) == ("pending", None)
+    site.recover(after=11)
+    assert status(second) == COMPLETED
+
+
 def test_job_that_did_nothing_yet_releases_its_order_value_at_once(site: Site, app: App) -> None:
     send = Stub(NotPerformed(), None)
     charge = app.effect(name="charge")(lambda: send())

@@ -1,4 +1,4 @@
-"""`Intent.idempotent` and `Intent.permanent`, and the mistakes in intents that a consumer logs."""
+"""The options of an `Intent`, and the mistakes in intents that a consumer logs."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, Journal, NotPerformed, errors
-from tests.support.stubs import Boom, RecordingLogger, raising
+from journal import Committed, Intent, Journal, NotPerformed, Settled, errors
+from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import BackgroundCall
 
 Open = Callable[..., Journal]
@@ -144,20 +144,6 @@ def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinishe
     assert (settled.reused, settled.ran, settled.stopped.reason) == (1, 0, "conflict")
 
 
-def test_invalid_option_raises_before_the_effect_starts(j: Journal) -> None:
-    mistakes: list[tuple[dict[str, Any], type[Exception], str]] = [
-        ({"idempotent": "no"}, ValueError, "must be a duration"),
-        ({"permanent": DeclinedError()}, TypeError, "subclass of Exception"),
-        ({"permanent": (DeclinedError, NotPerformed)}, ValueError, "cannot include NotPerformed"),
-    ]
-    order(j, "1")
-    for options, error, message in mistakes:
-        with pytest.raises(error, match=message):
-            j.recover(intents=mail(**options))
-
-    assert not list(j.effects())
-
-
 @pytest.mark.parametrize("options", [{}, {"idempotent": "forever"}, {"reconcile": str}, {"idempotent": 60}])
 def test_undeclared_intent_is_logged_once_by_recover_and_by_a_consumer(
     open_journal: Open, options: dict[str, Any]
@@ -226,3 +212,45 @@ def test_key_that_an_event_repeats_with_the_same_run_or_request_is_not_logged(op
 
     assert settled.ran == 2
     assert not log.named("effect_shared")
+
+
+def pay_sellers(j: Journal, of_webhook: Any, of_recover: Any) -> tuple[Settled, list[str]]:
+    """Recover a webhook and a payout for two sellers. It is unknown whether the first webhook was delivered."""
+    paid: list[str] = []
+    notify = Stub(TimeoutError(), None)
+
+    def intents(event: Committed) -> list[Intent]:
+        return [
+            Intent(event.effect_key("webhook"), notify, idempotent=False, on_uncertain=of_webhook),
+            Intent(event.effect_key("payout"), partial(paid.append, event.op_id), idempotent=False),
+        ]
+
+    order(j, "ann")
+    order(j, "bob")
+    j.recover(intents=intents, on_uncertain=of_recover)
+    return j.recover(intents=intents, on_uncertain=of_recover), paid
+
+
+@pytest.mark.parametrize("is_function", [False, True])
+@pytest.mark.parametrize(
+    "of_webhook, of_recover, expected",
+    [("continue", "stop", ["ann", "bob"]), ("stop", "continue", []), (None, "continue", ["ann", "bob"])],
+)
+def test_on_uncertain_of_an_intent_overrides_that_of_recover(
+    j: Journal, is_function: bool, of_webhook: str | None, of_recover: str, expected: list[str]
+) -> None:
+    decide = Stub(of_recover)
+
+    settled, paid = pay_sellers(j, of_webhook, decide if is_function else of_recover)
+
+    assert (paid, settled.uncertain, settled.stopped is None) == (expected, 1, bool(expected))
+    assert decide.count == (1 if is_function and of_webhook is None else 0)
+
+
+@pytest.mark.invalid_input
+@pytest.mark.parametrize("of_recover", ["accept", lambda *_: "accept"], ids=["string", "function"])
+def test_on_uncertain_of_recover_refuses_accept_and_names_continue(j: Journal, of_recover: Any) -> None:
+    with pytest.raises(ValueError, match="one of stop, continue"):
+        pay_sellers(j, None, of_recover)
+
+    assert [record.phase for record in j.effects()] == (["uncertain"] if callable(of_recover) else [])

@@ -1,0 +1,126 @@
+"""Restores during which a `permanent` exception follows an attempt that may have happened."""
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import Accepted, Intent, NotPerformed, Settled
+from tests.support.restores import Placed, Shop
+from tests.support.stubs import Stub
+
+GRACE = 10
+WINDOW = 3600
+
+
+class CustomerLeftError(Exception):
+    pass
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
+def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
+    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "restored"
+    with contextlib.ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [target])
+        shop.j.append("orders", Placed(), op_id="7")
+        yield shop
+
+
+def charge(shop: Shop, response: object, answer: object = None) -> Settled:
+    """Recover a charge whose function gives `response`, and whose lookup gives `answer`."""
+
+    def run() -> object:
+        shop.send("charge")
+        return Stub(response)()
+
+    intent = Intent("k", run, Stub(answer), idempotent=WINDOW, permanent=CustomerLeftError, grace=GRACE)
+    return shop.j.recover(0, intents=lambda _: [intent])
+
+
+def time_out(shop: Shop) -> None:
+    charge(shop, TimeoutError())
+
+
+def be_refused(shop: Shop) -> None:
+    charge(shop, CustomerLeftError("the customer has left"))
+
+
+def restore(shop: Shop) -> None:
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.clock.advance(GRACE)
+
+
+def outcome(shop: Shop) -> tuple[str, str | None, Any]:
+    record = shop.j.record("k")
+    assert record is not None
+    return record.phase, record.reason, record.proof
+
+
+FAILED = ("failed", "permanent", None)
+REFUSED = ("uncertain", "refused", None)
+FOUND = ("uncertain", "refused", "ch_1")
+
+
+@pytest.mark.parametrize(
+    "has_logged_success, answer, expected",
+    [
+        (False, None, FAILED),
+        (False, NotPerformed(), FAILED),
+        (False, "ch_1", FOUND),
+        (True, None, REFUSED),
+        (True, NotPerformed(), FAILED),
+        (True, "ch_1", FOUND),
+    ],
+)
+def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool, answer: Any, expected: Any) -> None:
+    time_out(shop)
+    be_refused(shop)
+    shop.back_up()
+    if has_logged_success:
+        shop.j.resolve("k", Accepted("ch_1"), expected_position=shop.j.head(), reason="it was paid")
+    restore(shop)
+
+    charge(shop, "charged again", answer)
+
+    assert (outcome(shop), len(shop.sent)) == (expected, 2)
+
+
+@pytest.mark.parametrize(
+    "answer, expected",
+    [(NotPerformed(), FAILED), ("declined charge", ("uncertain", "found-after-restore", "declined charge"))],
+    ids=["denial", "found"],
+)
+@pytest.mark.parametrize("history", ["lost", "timeout in the backup", "early lookup", "window closed"])
+def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
+    shop: Shop, history: str, answer: Any, expected: Any
+) -> None:
+    shop.back_up()
+    time_out(shop)
+    if history == "timeout in the backup":
+        shop.back_up()
+    be_refused(shop)
+    if history == "early lookup":
+        charge(shop, "charged again", NotPerformed())
+        assert "too-early" in shop.logs[0].read_text()
+    restore(shop)
+    if history == "window closed":
+        shop.clock.advance(WINDOW)
+
+    charge(shop, "charged again", answer)
+
+    assert (outcome(shop), len(shop.sent)) == (expected, 2)
+
+
+def test_refusal_of_a_repeat_does_not_outweigh_a_lost_success(shop: Shop) -> None:
+    shop.back_up()
+    charge(shop, "ch_1")
+    restore(shop)
+
+    be_refused(shop)
+    shop.clock.advance(GRACE)
+    charge(shop, "ch_1", NotPerformed())
+
+    assert (outcome(shop), len(shop.sent)) == (("accepted", None, "ch_1"), 3)

@@ -1,0 +1,208 @@
+"""A `permanent` exception of an `Intent` after an attempt that may have happened."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Settled
+from journal._support.marks import INCONCLUSIVE, add_mark
+from journal.testing import ManualClock
+from journal.values import EffectRecord
+from tests.support.stubs import Boom, RecordingLogger, Stub
+
+GRACE = 60
+WINDOW = 3600
+SECOND = 10**9
+
+
+class CustomerLeftError(Exception):
+    pass
+
+
+class Shop:
+    """Charges for one order, and then ships it. By default, the charge times out and its retry is refused."""
+
+    def __init__(self, open_journal: Callable[..., Journal]) -> None:
+        self.clock = ManualClock()
+        self.log = RecordingLogger()
+        self.j = open_journal(grace=GRACE, clock=self.clock, logger=self.log)
+        self.position = self.j.append("orders", {}, op_id="7").position
+        self.charge = Stub(TimeoutError(), CustomerLeftError("the customer has left"))
+        self.ship = Stub("shipped")
+        self.options: dict[str, Any] = {"idempotent": WINDOW, "permanent": CustomerLeftError}
+
+    def intents(self, _: Committed) -> list[Intent]:
+        return [Intent("charge", self.charge, **self.options), Intent("ship", self.ship, idempotent=False)]
+
+    def recover(self, after: float = 0, **options: Any) -> Settled:
+        self.clock.advance(after)
+        return self.j.recover("shop", intents=self.intents, start="beginning", **options)
+
+    def be_refused(self, lookup: Stub | None) -> Settled:
+        """Make two attempts, the second one after the grace period of the first."""
+        self.options["reconcile"] = lookup
+        self.recover()
+        return self.recover(after=2 * GRACE)
+
+    @property
+    def record(self) -> EffectRecord:
+        record = self.j.record("charge")
+        assert record is not None
+        return record
+
+    @property
+    def doubts(self) -> list[Any]:
+        return [(line.level, line.values["key"]) for line in self.log.named("effect_failed_in_doubt")]
+
+
+@pytest.fixture
+def shop(open_journal: Callable[..., Journal]) -> Shop:
+    return Shop(open_journal)
+
+
+def reason_of(settled: Settled) -> str:
+    """Return why recovery has stopped. For an unresolved effect, return the reason of its error."""
+    assert settled.stopped is not None
+    error = settled.stopped.error
+    return error.reason if isinstance(error, EffectUnresolvedError) else settled.stopped.reason
+
+
+def test_refusal_stops_recovery_until_the_end_of_its_grace_period(shop: Shop) -> None:
+    settled = shop.be_refused(Stub(NotPerformed()))
+
+    assert settled.stopped is not None
+    assert (reason_of(settled), settled.failed_permanently) == ("refusal-unconfirmed", 0)
+    assert settled.stopped.retry_at == shop.clock() + GRACE * SECOND
+    assert "the customer has left" in str(settled.stopped)
+
+
+def test_refusal_does_not_hide_a_charge_that_the_lookup_finds(shop: Shop) -> None:
+    shop.be_refused(Stub("ch_1"))
+
+    assert reason_of(shop.recover()) == "uncertain"
+    assert (shop.record.phase, shop.record.reason, shop.record.proof) == ("uncertain", "refused", "ch_1")
+    assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, [])
+
+    shop.j.resolve("charge", Accepted("ch_1"), expected_position=shop.record.position, reason="it was paid")
+    assert (shop.recover(), shop.charge.count, shop.ship.count) == (shop.position, 2, 1)
+
+
+@pytest.mark.parametrize(
+    "of_intent, of_recover",
+    [("continue", "stop"), (None, "continue"), (None, lambda *_: "continue")],
+    ids=["intent", "recover", "function"],
+)
+def test_no_on_uncertain_passes_a_found_result(shop: Shop, of_intent: str | None, of_recover: Any) -> None:
+    shop.options["on_uncertain"] = of_intent
+    shop.be_refused(Stub("declined charge"))
+
+    # The first call records the result, and the second one reads that record.
+    reasons = [reason_of(shop.recover(on_uncertain=of_recover)) for _ in range(2)]
+
+    assert (reasons, shop.ship.count) == (["uncertain", "uncertain"], 0)
+
+
+@pytest.mark.parametrize(
+    "answer, doubts", [(NotPerformed(), []), (None, [("warning", "charge")])], ids=["denial", "None"]
+)
+def test_negative_answer_makes_the_refusal_final_after_the_grace_period(shop: Shop, answer: Any, doubts: Any) -> None:
+    shop.be_refused(Stub(answer))
+
+    early = shop.recover(after=GRACE - 1)
+    assert (reason_of(early), shop.doubts) == ("too-early", [])
+    settled = shop.recover(after=1)
+    replayed = shop.j.recover(0, intents=shop.intents)
+
+    assert (settled, settled.failed_permanently, replayed.failed_permanently) == (shop.position, 1, 1)
+    assert (shop.record.phase, shop.record.reason) == ("failed", "permanent")
+    assert "the customer has left" in str(shop.record.error)
+    assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, doubts)
+
+
+def test_charge_that_arrives_during_the_grace_period_is_found(shop: Shop) -> None:
+    shop.be_refused(Stub(None, "ch_1"))
+    shop.recover()
+
+    assert (reason_of(shop.recover(after=GRACE)), shop.record.proof) == ("uncertain", "ch_1")
+
+
+def test_refused_effect_is_not_sent_again_while_its_lookup_fails(shop: Shop) -> None:
+    shop.be_refused(Stub(Boom()))
+
+    reasons = [reason_of(shop.recover(after=pause)) for pause in (0, GRACE, WINDOW)]
+
+    assert (reasons, shop.charge.count) == (["reconcile-failed"] * 3, 2)
+
+
+def test_refusal_is_uncertain_if_a_release_removes_the_lookup(shop: Shop) -> None:
+    shop.be_refused(Stub(NotPerformed()))
+    shop.options["reconcile"] = None
+
+    assert reason_of(shop.recover(after=GRACE, on_uncertain="continue")) == "uncertain"
+    assert (shop.record.reason, shop.charge.count, shop.ship.count) == ("refused", 2, 0)
+
+
+def test_refusal_without_a_lookup_is_final_and_logs_a_warning(shop: Shop) -> None:
+    settled = shop.be_refused(None)
+
+    assert (settled, settled.failed_permanently, shop.doubts) == (shop.position, 1, [("warning", "charge")])
+
+
+@pytest.mark.parametrize("has_lookup", [False, True])
+def test_refusal_is_final_at_once_if_no_attempt_may_have_happened(shop: Shop, has_lookup: bool) -> None:
+    shop.charge = Stub(NotPerformed(), CustomerLeftError())
+    lookup = Stub("declined charge")
+
+    settled = shop.be_refused(lookup if has_lookup else None)
+
+    assert (settled.failed_permanently, lookup.count, shop.doubts) == (1, 0, [])
+
+
+def test_refusal_is_final_at_once_if_the_lookup_has_disproved_the_earlier_attempt(shop: Shop) -> None:
+    shop.options["idempotent"] = False
+    lookup = Stub(NotPerformed())
+
+    settled = shop.be_refused(lookup)
+
+    assert (settled.failed_permanently, lookup.count, shop.doubts) == (1, 1, [])
+
+
+def test_refusal_after_an_interrupted_attempt_is_looked_up(shop: Shop) -> None:
+    shop.charge = Stub(KeyboardInterrupt(), CustomerLeftError())
+    shop.options["reconcile"] = Stub("ch_1")
+    with pytest.raises(KeyboardInterrupt):
+        shop.recover()
+
+    assert [reason_of(shop.recover()) for _ in range(2)] == ["refusal-unconfirmed", "uncertain"]
+
+
+def test_refusal_that_may_come_from_a_gateway_is_retried_instead_of_looked_up(shop: Shop) -> None:
+    not_found = CustomerLeftError("404")
+    add_mark(not_found, INCONCLUSIVE)  # `http.Rejected` does this, but needs an extra.
+    shop.charge = Stub(TimeoutError(), not_found, "ch_1")
+    lookup = Stub("found")
+
+    assert reason_of(shop.be_refused(lookup)) == "failed"
+
+    assert (shop.recover(), shop.record.proof, lookup.count) == (shop.position, "ch_1", 0)
+
+
+def test_call_sleeps_until_the_refusal_is_final_if_max_sleep_allows_it(shop: Shop) -> None:
+    def answer_after_the_period(_: object) -> None:
+        shop.clock.advance(1)
+        raise NotPerformed
+
+    shop.options |= {"grace": 0.01, "reconcile": answer_after_the_period}
+    shop.recover()
+
+    settled = shop.recover(max_sleep=10)
+
+    assert (settled, settled.failed_permanently, shop.charge.count) == (shop.position, 1, 2)
+
+
+def test_call_stops_at_the_refusal_if_max_sleep_is_shorter_than_the_grace_period(shop: Shop) -> None:
+    shop.options["reconcile"] = Stub(NotPerformed())
+    shop.recover()
+
+    assert reason_of(shop.recover(max_sleep=GRACE - 1)) == "refusal-unconfirmed"
