@@ -101,6 +101,15 @@ def test_job_gets_the_failure_after_the_grace_period(
     assert (job.result(0), send.count, len(log.named("effect_failed_in_doubt"))) == ("cancelled", 2, doubts)
 
 
+def test_refusal_does_not_count_as_a_failed_lookup(service: Service, send: Stub) -> None:
+    lookup = Stub(Boom(), NotPerformed())
+    job = refuse_in_job(service, declare(service, send, lookup, retry=Retry(attempts=2, jitter=False)))
+
+    service.recover(GRACE, BACKOFF)
+
+    assert job.result(0) == "cancelled"
+
+
 def test_job_gets_the_failure_at_once_without_a_lookup(service: Service, send: Stub, log: RecordingLogger) -> None:
     job = refuse_in_job(service, declare(service, send, None))
 
