@@ -19,6 +19,7 @@ from typing import Any, NoReturn
 import structlog  # noqa: F401 - preloaded; the library imports it when a journal opens
 
 from journal import App, AsyncJournal  # noqa: F401 - preloaded for all children
+from journal.testing import ManualClock  # noqa: F401 - preloaded for all children
 
 from .processes import REQUEST_BYTES_MAX, Child, Processes
 

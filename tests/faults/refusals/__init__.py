@@ -1,0 +1,1 @@
+"""Enumerates the answers of a provider that can refuse a charge which it has already made."""

@@ -1,0 +1,174 @@
+"""A shop that charges for each order, through `recover` or in a job."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import journal
+from journal import App, Committed, EffectFailedError, Intent, Retry, current_attempt
+from journal.testing import ManualClock
+from tests.faults.crash.support.processes import crash, send_to_parent
+from tests.faults.refusals.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
+from tests.support.stubs import LogLine, RecordingLogger
+
+ATTEMPTS = 3
+RETRY_SECONDS = 10
+WINDOW_SECONDS = {"recover": 25, "job": 86_400}
+"""The routes, and their `idempotent`. After three attempts, an intent's window closes and a job's `retry` runs out."""
+ROUNDS_MAX = 12
+SURVIVE = "survive"
+KILL = "kill"
+
+
+class World:
+    """Everything about one order that survives a kill, apart from the journal.
+
+    Attributes:
+        choices: The answers, the lookup and the kill so far. After those of `script`, each is the first option.
+        branches: The scripts that would have chosen another option after `script`.
+        has_seen_refusal: Whether the journal has received a refusal, and has had the time to record it.
+    """
+
+    def __init__(self, route: str, order: str, now: int, script: Sequence[str]) -> None:
+        self.order = order
+        self.clock = ManualClock(now)
+        self.provider = Provider(self.clock, memory_seconds=WINDOW_SECONDS[route] + GRACE_SECONDS)
+        self._script = list(script)
+        self.choices: list[str] = []
+        self.branches: list[list[str]] = []
+        self.attempts = 0
+        self.lookup: Lookup | None = None
+        self.was_killed = False
+        self.has_seen_refusal = False
+        self.has_resent = False
+        self.has_warned = False
+
+    def charge(self) -> str:
+        self.attempts += 1
+        self.may_die("before-request")
+        self.has_resent |= self.has_seen_refusal
+        answer = Answer(self._choose(list(Answer))) if self.attempts <= ATTEMPTS else Answer.SUCCEED
+        try:
+            status = self.provider.charge(current_attempt().idempotency_key, answer)
+        except (RefusedError, TimeoutError) as error:
+            self.may_die("before-record")
+            self.has_seen_refusal |= isinstance(error, RefusedError)
+            raise
+        self.may_die("before-record")
+        return status
+
+    def look_up(self) -> str | None:
+        if self.lookup is None:
+            self.lookup = Lookup(self._choose(list(Lookup)))
+            self.may_die("in-lookup")
+        return self.provider.look_up(current_attempt().idempotency_key, self.lookup)
+
+    def may_die(self, stage: str) -> None:
+        """Let the history choose whether the process is killed here. It has at most one kill."""
+        if self.was_killed or self.attempts > ATTEMPTS:
+            return
+        if self._choose([SURVIVE, f"{KILL}-{stage}"]) != SURVIVE:
+            self.was_killed = True
+            send_to_parent(self)
+            crash()
+
+    def _choose(self, options: Sequence[str]) -> str:
+        choice = options[0]
+        if not self._script:
+            self.branches += [[*self.choices, option] for option in options[1:]]
+        elif self._script[0] in options:
+            choice = self._script.pop(0)
+        if choice != SURVIVE:
+            self.choices.append(choice)
+        return choice
+
+
+class Shop:
+    """One process of the shop. It serves one order after another."""
+
+    def __init__(self, route: str, location: str, world: World) -> None:
+        self._route = route
+        self._world = world
+        options: dict[str, Any] = {"clock": lambda: self._world.clock.now, "logger": RecordingLogger(self._note)}
+        if route == "recover":
+            self._journal = journal.open(location, **options)
+        else:
+            self._app = App(location, concurrency=1, **options)
+            self._declare()
+
+    def close(self) -> None:
+        if self._route == "recover":
+            self._journal.close()
+        else:
+            self._app.close()
+
+    def serve(self, world: World) -> str:
+        """Work until the order has ended. Return "accepted", "failed", or the reason why it needs an operator."""
+        self._world = world
+        for _ in range(ROUNDS_MAX):
+            attempts = world.attempts
+            ending = self._recover() if self._route == "recover" else self._run_job()
+            if ending is not None:
+                return ending
+            if world.attempts > attempts:
+                world.may_die("after-record")
+                world.clock.advance(RETRY_SECONDS)
+            else:
+                world.clock.advance(GRACE_SECONDS)
+        return "stuck"
+
+    def _recover(self) -> str | None:
+        order = self._world.order
+        self._journal.append(order, "placed", op_id="placed")
+        settled = self._journal.recover(intents=self._intents, stream=order)
+        if settled.stopped:
+            return "uncertain" if settled.stopped.reason == "uncertain" else None
+        return "failed" if settled.failed_permanently else "accepted"
+
+    def _intents(self, event: Committed) -> list[Intent]:
+        intent = Intent(
+            event.effect_key("charge"),
+            run=self._world.charge,
+            reconcile=lambda _: self._world.look_up(),
+            idempotent=WINDOW_SECONDS["recover"],
+            permanent=RefusedError,
+        )
+        return [intent]
+
+    def _run_job(self) -> str | None:
+        job = self._fulfil.submit(self._world.order, id=self._world.order)
+        self._app.recover()
+        info = job.info()
+        if info.status == "completed":
+            return job.result()
+        return info.reason if info.status == "parked" else None
+
+    def _declare(self) -> None:
+        retry = Retry(attempts=ATTEMPTS, initial=RETRY_SECONDS, maximum=RETRY_SECONDS, jitter=False)
+
+        @self._app.effect(idempotent=WINDOW_SECONDS["job"], permanent=RefusedError, retry=retry)
+        def charge(order: str) -> str:
+            assert order == self._world.order
+            return self._world.charge()
+
+        @charge.reconcile
+        def find_charge(order: str) -> str | None:
+            if order != self._world.order:  # The app also looks up the charges of earlier, parked jobs.
+                return None
+            return self._world.look_up()
+
+        @self._app.handler
+        def fulfil(order: str) -> str:
+            try:
+                charge(order)
+            except EffectFailedError:
+                return "failed"
+            return "accepted"
+
+        self._fulfil = fulfil
+
+    def _note(self, line: LogLine) -> None:
+        self._world.has_warned |= line.event == "effect_failed_in_doubt"
+
+
+def serve_until_killed(route: str, location: str, world: World) -> None:
+    Shop(route, location, world).serve(world)
