@@ -10,7 +10,7 @@ from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.states import claim_position
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
-from journal._format.records import JobRecord
+from journal._format.records import PROCESS_DIED, JobRecord
 from recovery.retry import Retry
 
 
@@ -33,7 +33,7 @@ def rescue(
             ending = endings.release(job)
         elif job.owner in dead and (job.handler in handlers or job.status == "cancelled"):
             retry = handlers[job.handler].retry if job.handler in handlers else Retry()
-            ending = endings.death(job, retry, "the process died during the job")
+            ending = endings.death(job, retry, f"{PROCESS_DIED} again" if job.deaths else PROCESS_DIED)
         else:
             continue
         yield endings.end_execution(app, row, ending, app.ctx.now())
