@@ -101,7 +101,9 @@ def test_show_prints_one_line_per_event(path: Path) -> None:
     assert result.exit_code == 0
     assert all(
         word in line
-        for word, line in zip(["at most once", "intent", "released"], result.stdout.splitlines(), strict=True)
+        for word, line in zip(
+            ["at most once", "intent", "released", "idempotency_key"], result.stdout.splitlines(), strict=True
+        )
     )
     assert "ZeroDivisionError" in result.stdout
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice, pairwise
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -26,7 +27,7 @@ _EFFECTS_MAX: Final = 10
 
 
 class Event(msgspec.Struct, frozen=True):
-    """An event with its first effects. `record` is `None` if it was erased, or if it has a `problem`.
+    """An event with the effects that started first. `record` is `None` if it was erased, or if it has a `problem`.
 
     Only `find_event` sets `stored_by`, the job whose command has stored the event.
     """
@@ -109,8 +110,9 @@ def _event(reader: Reader, row: Row, unaccepted: list[Row[StoredEffectEvent]]) -
     if not isinstance(record, OperationRecord) or not record.payload:
         return Event(row.position, row.problem)
     linked = [record_of(each) for each in unaccepted if each.record.event_position == row.position]
-    pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _EFFECTS_MAX + 1)
-    effects = list({each.key: each for each in chain(linked, *pages) if each}.values())
+    pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _store.PAGE_RECORDS)
+    by_key = {each.key: each for each in chain(linked, *pages) if each}
+    effects = sorted(by_key.values(), key=attrgetter("first_at", "position"))
     return Event(
         position=row.position,
         problem=None,

@@ -53,8 +53,7 @@ def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_
     with journal.open(postgres_url) as j:
         j.effect("mail", run=send)
         assert run_json("store", "owners", postgres_url) == []
-    late = run("show", postgres_url, "mail").output.splitlines()[-1]
-    assert "effect late" in late
+    (late,) = [line for line in run("show", postgres_url, "mail").output.splitlines() if "effect late" in line]
     assert 'reason "accepted"  proof "first"' in late
 
 

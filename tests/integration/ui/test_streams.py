@@ -169,7 +169,7 @@ def test_event_shows_only_its_own_effects(j: Journal) -> None:
     j.recover(intents=lambda _: [Intent("mail-custom", run=time_out)])
     with mounted(j) as client:
         pattern = r"<bdi>[^<]*mail-(\w+)"
-        assert find_on_pages(client, "stream?name=orders&id=1", pattern) == [["custom", "first"]]
+        assert find_on_pages(client, "stream?name=orders&id=1", pattern) == [["first", "custom"]]
         assert find_on_pages(client, "stream?name=orders&id=10", pattern) == [["second"] * 10]
         ((link,),) = find_on_pages(client, "stream?name=orders", r'(search\?[^"]+)">More effects')
         assert find_on_pages(client, link, pattern) == [["second"] * 11]
