@@ -1,0 +1,76 @@
+"""What an operator sees and can do if a retry is refused after an attempt that may have happened."""
+
+import shlex
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from journal.admin import Applied
+from tests.support.refusals import RefusedShop
+
+pytestmark = pytest.mark.parametrize("is_job", [True, False], ids=["job", "recover"])
+
+
+def test_true_decline_needs_no_operator(tmp_path: Path, is_job: bool) -> None:
+    shop = RefusedShop(tmp_path, is_job=is_job, found=None)
+    with closing(shop.app):
+        shop.work()
+        shop.work(after=600)
+        effect = shop.admin.effect("charge")
+        assert effect is not None
+        assert "a lookup has yet to rule out an earlier success" in str(effect.cause)
+        assert not shop.admin.status().needs_operator
+
+        shop.clock.advance(90)  # The grace period has ended, but the program has not run again.
+        assert not shop.admin.status().needs_operator
+
+        shop.work()
+        assert (shop.admin.attention(), shop.requests, shop.shipped) == ([], 2, 0)
+
+
+@pytest.mark.parametrize("option, requests, shipped", [("--as-found", 2, 1), ("--not-performed", 3, 0)])
+def test_printed_answer_settles_a_result_that_was_found_after_a_refusal(
+    tmp_path: Path, is_job: bool, option: str, requests: int, shipped: int
+) -> None:
+    shop = RefusedShop(tmp_path, is_job=is_job, found="charge-1")
+    with closing(shop.app):
+        shop.work_until_looked_up()
+        status = shop.command("status", tmp_path).stdout
+        (command,) = (line.strip() for line in status.splitlines() if option in line)
+        assert 'The lookup found: "charge-1"' in status
+        assert command in shop.command("show", tmp_path, "charge").stdout
+
+        assert shop.command(*shlex.split(command)[1:]).exit_code == 0
+        shop.work()
+
+        assert (shop.admin.attention(), shop.requests, shop.shipped) == ([], requests, shipped)
+
+
+def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Path, is_job: bool) -> None:
+    shop = RefusedShop(tmp_path, is_job=is_job, found="declined-1")
+    with closing(shop.app):
+        shop.work_until_looked_up()
+        (effect,) = shop.admin.attention()
+
+        result = shop.command("resolve", tmp_path, "--all", "--group", effect.group, "--as-found", "--reason", "r")
+        applied = shop.admin.resolve_all(effect.name, [effect.record.position], "as-found", actor="ann", reason="r")
+
+        assert (result.exit_code, applied) == (1, Applied(changed=0, skipped=1))
+        assert "resolve it alone" in result.stderr
+        assert shop.admin.attention() == [effect]
+
+
+def test_success_behind_a_final_refusal_can_be_recorded(tmp_path: Path, is_job: bool) -> None:
+    shop = RefusedShop(tmp_path, is_job=is_job, found=None, has_lookup=False)
+    with closing(shop.app):
+        shop.work_until_looked_up()
+        effect = shop.admin.effect("charge")
+        assert effect is not None
+        assert (effect.record.reason, effect.may_have_happened) == ("permanent", True)
+
+        answer = ["--at", effect.record.position, "--accepted", '"charge-1"', "--reason", "checked"]
+        assert shop.command("resolve", tmp_path, "charge", *answer).exit_code == 0
+        shop.work()
+
+        assert (shop.requests, shop.shipped) == (2, 1 if is_job else 0)  # The cursor has passed the event.
