@@ -70,6 +70,7 @@ class CrashReport(msgspec.Struct, frozen=True):
         unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
             listed if it never reaches the provider and does not stop `recover`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
+            Those that are uncertain because their retry was refused are listed here too.
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
             `reconcile` lookup asked a `FakeProvider` and still missed the effect, `Violation.reason` is set.
         unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.

@@ -21,6 +21,7 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
+from journal._core.effects.ledger import REFUSED
 from journal._core.requests import Reconcile
 from journal._core.validation import check_function
 from journal._support import processes
@@ -179,6 +180,7 @@ class Runner(msgspec.Struct, frozen=True):
             errors=errors,
             lookups=lookups,
             faulted={self.effect_key(key) for fake in self.fakes for key in fake.faulted_keys()},
+            refused={record.key for record in records if (record.phase, record.reason) == ("uncertain", REFUSED)},
             delayed=delayed,
         )
 

@@ -476,7 +476,7 @@ def test_once_per_returns_another_key(service: Service) -> None:
     release(lambda to: to)
     release(lambda to: to.upper())
     service.wake()
-    service.advises("conflict", "make once_per= return the original key")
+    service.advises("conflict", "make once_per= or key= return the original key")
     release(lambda to: to)
     service.retry()
     service.completes("ann")

@@ -156,6 +156,19 @@ def test_declared_error_after_a_success_is_an_unknown_outcome(
         asyncio.run(ship_async()) if is_async else ship()
 
 
+def test_low_level_effect_takes_not_performed_only_until_a_request_has_succeeded(app: App, server: Server) -> None:
+    def ship() -> None:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, client.build_request("POST", server.url))
+        raise KeyError("tracking number")
+
+    server.script = [422, 200]
+    with pytest.raises(EffectFailedError):
+        app.journal.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
+    with pytest.raises(EffectUnresolvedError):
+        app.journal.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
+
+
 def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> None:
     @app.effect(once_per=lambda: 1, permanent=http.Rejected)
     def ship() -> None:

@@ -124,6 +124,23 @@ def test_missing_key_is_refused_at_declaration(app: App) -> None:
         at_most_once(app)
 
 
+def test_refused_retry_of_a_tool_is_looked_up_and_kept_from_the_model(app: App) -> None:
+    errors = [TimeoutError(), ToolException("the order is closed")]
+
+    @at_most_once(app, key=lambda order: ("refund", order), idempotent=3_600)
+    def refund(order: int) -> str:
+        raise errors.pop(0)
+
+    refund.reconcile(lambda order: "refund-1")
+    graph = new_graph(refund, InMemorySaver())
+
+    with pytest.raises(EffectUnresolvedError):
+        invoke(graph, PROMPT)
+    with pytest.raises(EffectUncertainError):
+        invoke(graph, None)
+    assert errors == []
+
+
 def test_tool_runs_once_although_the_model_rewords_an_excluded_text(app: App) -> None:
     reasons = []
 

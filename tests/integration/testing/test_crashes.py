@@ -598,6 +598,26 @@ def test_wrong_reconcile_is_caught() -> None:
     assert 0 < report.skipped < 20
 
 
+def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> None:
+    provider = FakeProvider()
+
+    def charge() -> str:
+        if journal.current_attempt().attempt > 1:
+            raise BadAddress
+        return provider.deliver("a")
+
+    def scenario(path: str) -> None:
+        intent = journal.Intent("a", charge, lambda _: provider.find("a"), idempotent=3_600, permanent=BadAddress)
+        with journal.open(path, grace=0) as j:
+            j.append("orders", 1, op_id="1")
+            j.recover("payments", intents=lambda _: [intent])
+
+    report = crash_points(scenario, provider, points_max=5)
+
+    assert report.overlooked == []
+    assert any("its retry was refused" in violation.reason for violation in report.uncertain)
+
+
 def test_reconcile_without_a_lookup_is_overlooked_but_passes() -> None:
     provider = FakeProvider()
 
