@@ -181,11 +181,10 @@ def test_direct_call_gets_the_failure_after_the_grace_period(
 def test_worker_settles_a_refusal_that_its_caller_has_left(
     service: Service, send: Stub, log: RecordingLogger, caller: str, answer: Any, expected: Any
 ) -> None:
-    charge = declare(service, send, Stub(NotPerformed(), answer))
     if caller == "application":
-        refuse_directly(service, charge)
-    else:
-        refuse_in_job(service, charge).cancel()
+        refuse_directly(service, declare(service, send, Stub(NotPerformed(), answer)))
+    else:  # The job looks the effect up once before it is cancelled.
+        refuse_in_job(service, declare(service, send, Stub(NotPerformed(), NotPerformed(), answer))).cancel()
     service.recover(GRACE - 1)
     assert service.record(KEY).phase == "intent"
 
