@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, Intent, NotPerformed, Settled
+from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled
+from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 
@@ -90,10 +91,10 @@ def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool
 
 @pytest.mark.parametrize(
     "answer, expected",
-    [(NotPerformed(), FAILED), ("declined charge", ("uncertain", "found-after-restore", "declined charge"))],
-    ids=["denial", "found"],
+    [(NotPerformed(), FAILED), (None, FAILED), ("ch_1", FOUND)],
+    ids=["denial", "unknown", "found"],
 )
-@pytest.mark.parametrize("history", ["lost", "timeout in the backup", "early lookup", "window closed"])
+@pytest.mark.parametrize("history", ["lost", "timeout in the backup", "early lookup", "found", "window closed"])
 def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     shop: Shop, history: str, answer: Any, expected: Any
 ) -> None:
@@ -105,13 +106,45 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     if history == "early lookup":
         charge(shop, "charged again", NotPerformed())
         assert "too-early" in shop.logs[0].read_text()
+    if history == "found":
+        charge(shop, "charged again", "ch_1")
     restore(shop)
     if history == "window closed":
         shop.clock.advance(WINDOW)
 
     charge(shop, "charged again", answer)
+    shop.clock.advance(GRACE)
+    charge(shop, "charged again", answer)
 
     assert (outcome(shop), len(shop.sent)) == (expected, 2)
+    assert ("effect_failed_in_doubt" in shop.logs[0].read_text()) == (answer is None)
+
+
+@pytest.mark.parametrize("is_charged", [False, True])
+def test_job_continues_a_refusal_that_only_the_old_logs_show(shop: Shop, is_charged: bool) -> None:
+    responses = [TimeoutError(), CustomerLeftError("the customer has left")]
+
+    @shop.app.effect(idempotent=WINDOW, permanent=CustomerLeftError, grace=GRACE, on_uncertain="continue")
+    def pay() -> str:
+        shop.send("charge")
+        raise responses.pop(0)
+
+    @shop.app.handler(permanent=EffectFailedError)
+    def order(_number: int) -> None:
+        pay()
+
+    lookup = Stub(None)
+    pay.reconcile(lambda: lookup())  # noqa: PLW0108 - the stub is replaced below
+    order.submit(7, id="7")
+    shop.back_up()
+    fast_forward(shop.app, shop.clock, until=GRACE / 2)
+    assert responses == []
+    lookup = Stub("ch_1" if is_charged else NotPerformed())
+    restore(shop)
+
+    fast_forward(shop.app, shop.clock)
+
+    assert (order.job("7").info().status, len(shop.sent)) == ("parked" if is_charged else "failed", 2)
 
 
 def test_refusal_of_a_repeat_does_not_outweigh_a_lost_success(shop: Shop) -> None:
