@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled
+from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled, Uncertain
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
@@ -94,7 +94,9 @@ def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool
     [(NotPerformed(), FAILED), (None, FAILED), ("ch_1", FOUND)],
     ids=["denial", "unknown", "found"],
 )
-@pytest.mark.parametrize("history", ["lost", "timeout in the backup", "early lookup", "found", "window closed"])
+@pytest.mark.parametrize(
+    "history", ["lost", "timeout in the backup", "early lookup", "found", "acknowledged", "window closed"]
+)
 def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     shop: Shop, history: str, answer: Any, expected: Any
 ) -> None:
@@ -108,6 +110,8 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
         assert "too-early" in shop.logs[0].read_text()
     if history == "found":
         charge(shop, "charged again", "ch_1")
+    if history == "acknowledged":
+        shop.j.resolve("k", Uncertain(), expected_position=shop.j.head(), reason="the bank cannot tell")
     restore(shop)
     if history == "window closed":
         shop.clock.advance(WINDOW)

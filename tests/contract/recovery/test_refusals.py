@@ -10,6 +10,7 @@ from journal._support.marks import INCONCLUSIVE, add_mark
 from journal.testing import ManualClock
 from journal.values import EffectRecord
 from tests.support.stubs import Boom, RecordingLogger, Stub
+from tests.support.threads import BackgroundCall, BlockingStub
 
 GRACE = 60
 WINDOW = 3600
@@ -206,3 +207,35 @@ def test_call_stops_at_the_refusal_if_max_sleep_is_shorter_than_the_grace_period
     shop.recover()
 
     assert reason_of(shop.recover(max_sleep=GRACE - 1)) == "refusal-unconfirmed"
+
+
+@pytest.mark.parametrize("first_response", [TimeoutError(), CustomerLeftError()], ids=["timeout", "decline"])
+def test_declined_charge_is_not_accepted_for_a_retry_that_an_operator_allowed(
+    shop: Shop, first_response: Exception
+) -> None:
+    shop.charge = Stub(first_response, CustomerLeftError())
+    shop.be_refused(Stub("declined charge"))
+    shop.recover(after=WINDOW)
+    shop.j.resolve("charge", NotPerformed("declined"), expected_position=shop.record.position, reason="try again")
+    shop.charge = Stub(TimeoutError())
+
+    for after in (0, WINDOW):
+        shop.j.recover(0, intents=shop.intents)
+        shop.clock.advance(after)
+    shop.j.recover(0, intents=shop.intents)
+
+    assert (shop.record.phase, shop.record.reason, shop.ship.count) == ("uncertain", "refused", 0)
+
+
+def test_refusal_that_another_outcome_has_overtaken_is_logged(shop: Shop) -> None:
+    shop.options["reconcile"] = Stub(None)
+    shop.recover()
+    shop.charge = retry = BlockingStub(CustomerLeftError())
+    recovery = BackgroundCall(shop.recover)
+    retry.wait_until_entered()
+
+    shop.j.resolve("charge", Accepted("ch_1"), expected_position=shop.record.position, reason="found")
+    retry.open()
+    recovery.result()
+
+    assert [line.values["outcome"] for line in shop.log.named("effect_overtaken")] == ["failed"]
