@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled, Uncertain
+from journal._core.reports.overview import not_redone
+from journal.admin import Admin
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
@@ -22,9 +24,11 @@ class CustomerLeftError(Exception):
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
 def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
-    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "restored"
+    targets = [tmp_path / "restored", tmp_path / "restored again"]
+    if request.param == "postgres":
+        targets = [request.getfixturevalue("new_postgres_url")() for _ in targets]
     with contextlib.ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [target])
+        shop = Shop(tmp_path, stack, targets)
         shop.j.append("orders", Placed(), op_id="7")
         yield shop
 
@@ -48,9 +52,9 @@ def be_refused(shop: Shop) -> None:
     charge(shop, CustomerLeftError("the customer has left"))
 
 
-def restore(shop: Shop) -> None:
+def restore(shop: Shop, **options: Any) -> None:
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.confirm_restored(logs=shop.logs, **options)
     shop.clock.advance(GRACE)
 
 
@@ -149,6 +153,29 @@ def test_job_continues_a_refusal_that_only_the_old_logs_show(shop: Shop, is_char
     fast_forward(shop.app, shop.clock)
 
     assert (order.job("7").info().status, len(shop.sent)) == ("parked" if is_charged else "failed", 2)
+
+
+@pytest.mark.parametrize("restores", [1, 2])
+def test_declined_charge_in_the_old_logs_is_not_accepted_from_a_trusted_lookup(shop: Shop, restores: int) -> None:
+    shop.back_up()
+    be_refused(shop)
+
+    for _ in range(restores):
+        restore(shop, trust_lookups=True)
+        charge(shop, "charged again", "declined charge")
+
+    assert (outcome(shop), len(shop.sent)) == (("uncertain", "found-after-refusal", "declined charge"), 1)
+    (effect,) = Admin(shop.j).attention()
+    assert effect.is_found_after_refusal
+
+
+def test_refusal_in_doubt_is_listed_as_started_until_it_is_redone(shop: Shop) -> None:
+    shop.back_up()
+    time_out(shop)
+    be_refused(shop)
+    restore(shop)
+
+    assert [each["outcome"] for each in not_redone(shop.j._store)] == ["started"]
 
 
 def test_refusal_of_a_repeat_does_not_outweigh_a_lost_success(shop: Shop) -> None:

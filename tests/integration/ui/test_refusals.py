@@ -16,7 +16,7 @@ CHARGE = 'effect?key="charge"'
     "found, has_lookup, notice",
     [
         (None, True, "refused a retry, which is not sent again"),
-        ("charge-1", True, "refused a retry, but the lookup found a result"),
+        ("charge-1", True, "refused an attempt, but the lookup found a result"),
         (None, False, "refused a retry, but an earlier attempt may have succeeded"),
     ],
 )
