@@ -29,7 +29,7 @@ class Shop:
         self.log = RecordingLogger()
         self.j = open_journal(grace=GRACE, clock=self.clock, logger=self.log)
         self.position = self.j.append("orders", {}, op_id="7").position
-        self.charge = Stub(TimeoutError(), CustomerLeftError("the customer has left"))
+        self.charge: Stub | BlockingStub = Stub(TimeoutError(), CustomerLeftError("the customer has left"))
         self.ship = Stub("shipped")
         self.options: dict[str, Any] = {"idempotent": WINDOW, "permanent": CustomerLeftError}
 

@@ -24,7 +24,7 @@ EXAMPLES = {
     "lose-request decline broad": ("uncertain", "operator"),
     "succeed kill-before-record refuse exact": ("uncertain", "operator"),
     "decline kill-before-record decline exact": ("failed", "right"),
-    "lose-request lose-request decline kill-after-record exact": ("failed", "right"),
+    "lose-request lose-request decline exact kill-in-lookup": ("failed", "right"),
     "lose-response refuse blind": ("failed", "failed-in-doubt"),
     "lose-request lose-request decline kill-before-record broad": ("accepted", "misled"),
 }
