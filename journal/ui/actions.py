@@ -215,8 +215,9 @@ def run_schedule(sent: Submitted) -> str:
 
 def confirm_restored(sent: Submitted) -> str:
     """Confirm a restore. Its ID takes the place of a position."""
-    action = sent.choice("confirm")
-    _require(sent.admin.confirm_restored(**sent.by, expected_id=fields.required(sent.form, "position")))
+    action = sent.choice("confirm", "pass-logged")
+    restore_id = fields.required(sent.form, "position")
+    _require(sent.admin.confirm_restored(**sent.by, expected_id=restore_id, pass_logged=action == "pass-logged"))
     return build_url("/", {"done": action})
 
 

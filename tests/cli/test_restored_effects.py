@@ -11,6 +11,7 @@ import journal
 from journal import App
 from journal.admin import Admin
 from tests.support.cli import json_logger, run
+from tests.support.restored_payouts import JOB_WORDS, RestoredPayouts
 
 pytestmark = pytest.mark.slow
 
@@ -41,8 +42,9 @@ def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
 def run_printed(copy: str, option: str) -> str:
     (line,) = (line for line in run("status", copy).stdout.splitlines() if option in line)
     line = line.replace("RESULT", "null")
-    _, command, _, *options = shlex.split(line)  # A printed URL has no credentials.
-    result = run(command, copy, *options)
+    words = shlex.split(line)[1:]
+    words[2 if words[0] == "store" else 1] = copy  # A printed URL has no credentials.
+    result = run(*words)
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -90,6 +92,62 @@ def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
     with app.override(copy):
         send_all()
     assert (len(sent), run("status", copy).exit_code) == (3, 0)
+
+
+def test_twelve_payouts_are_settled_with_two_printed_commands(copy: str, tmp_path: Path) -> None:
+    payouts = RestoredPayouts(tmp_path, copy)
+    assert run("store", "confirm-restored", copy, "--logs", payouts.log, "--reason", "restored").exit_code == 0
+    with journal.open(copy) as j:
+        assert payouts.recover(j).stopped
+
+    run_printed(copy, "--pass-logged")
+    assert "--pass-logged" not in run("status", copy).stdout
+    with journal.open(copy) as j:
+        assert not payouts.recover(j).stopped
+    assert "resolved 36 effects" in run_printed(copy, "--accepted")
+
+    assert run("status", copy).exit_code == 0
+    assert len(payouts.sent) == 36
+
+
+def test_commands_do_not_mention_jobs_if_the_journal_has_none(tmp_path: Path) -> None:
+    copy = tmp_path / "copy"
+    payouts = RestoredPayouts(tmp_path, copy)
+    output = run("status", copy).output
+    output += run("store", "confirm-restored", copy, "--logs", payouts.log, "--reason", "restored").output
+    with journal.open(copy) as j:
+        payouts.recover(j)
+
+    output += run("status", copy).output
+    output += run("show", copy, "unknown").output
+    output += run("resolve", copy, "--dry-run").output
+    for target in ("unknown", '["unknown",1]', '["transfer","payout-0"]'):
+        output += run("resolve", copy, target, "--not-performed", "undone", "--reason", "checked").output
+
+    assert JOB_WORDS.findall(output) == []
+    assert "was recorded as not performed" in output
+    assert "journal retry --consumer" in run("retry", copy, "payout-0", "--reason", "fixed").stderr
+    assert "journal retry --consumer" in run("retry", copy, "--all", "--reason", "fixed").stderr
+
+
+def test_pass_logged_is_not_offered_for_the_effect_of_a_job(app: App, copy: str, tmp_path: Path) -> None:
+    @app.effect
+    def mail(order: str) -> str:
+        return "sent"
+
+    @app.handler
+    def notify(order: str) -> str:
+        return mail(order)
+
+    notify.submit_all(ORDERS)
+    app.recover()
+    with confirmed(app, copy, tmp_path / "old.log"):
+        notify.submit_all(ORDERS)
+        app.recover()
+
+    output = run("status", copy).stdout
+    assert "these calls succeeded" in output
+    assert "--pass-logged" not in output
 
 
 def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:

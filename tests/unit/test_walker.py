@@ -66,6 +66,9 @@ class FakeSource:
     def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
+    def passes_logged(self, committed: object) -> bool:
+        return False
+
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:
         yield from ()
 

@@ -21,6 +21,7 @@ from tests.integration.ui.support import JARGON, mounted
 from tests.support.incident import Collector, abandon_job, handler_of
 from tests.support.keys import key_in_job
 from tests.support.mailer import BY
+from tests.support.restored_payouts import JOB_WORDS, RestoredPayouts
 
 BULK = "bulk?action=retry&label=customer%3Dann"
 PAUSE = "pause?kind=effect&name=charge"
@@ -272,6 +273,25 @@ def test_restore_is_reviewed_and_confirmed(collector: Collector, tmp_path: Path)
 
         assert "The restore was confirmed" in form.send().text
         assert not Admin(j).status().needs_operator
+
+
+def test_logged_successes_are_passed_on_pages_that_mention_no_jobs(tmp_path: Path) -> None:
+    payouts = RestoredPayouts(tmp_path, tmp_path / "copy")
+    with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
+        pages = client.get("restore").text
+        j.confirm_restored(logs=[payouts.log])
+        assert payouts.recover(j).stopped
+        for path in ("", "consumer?name=payouts"):
+            assert "Pass the logged successes" in client.get(path).text
+
+        form = Form(client, "restore")
+        assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
+        assert "Consumers continue" in form.send().text
+
+        assert payouts.recover(j).uncertain == 36
+        pages += form.page.text + client.get("effects").text
+    text = re.sub(r"<(script|style).*?</\1>|<[^>]*>", " ", pages, flags=re.DOTALL)
+    assert JOB_WORDS.findall(text) == []
 
 
 @pytest.mark.parametrize("has_name", [True, False])
