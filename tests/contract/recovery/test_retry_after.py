@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -9,9 +10,10 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
 from journal.admin import Admin
-from tests.support.receipts import wait_until_stuck
+from journal.testing import ManualClock
+from tests.support.receipts import status_of, wait_until_stuck
 from tests.support.stubs import START, Boom, Stub, raising
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 Open = Callable[..., Journal]
 
@@ -125,3 +127,107 @@ def test_standby_does_not_take_over_from_a_stuck_consumer_during_the_delay(postg
 
     first, second = mailer.called_at
     assert second - first >= 1
+
+
+@pytest.mark.parametrize("source", ["effect", "idempotent effect", "lookup"])
+def test_named_recover_returns_the_same_stop_until_each_delay_ends(open_journal: Open, source: str) -> None:
+    clock = ManualClock()
+    j = open_journal(clock=clock)
+    j.append("orders", 1, op_id="1")
+    provider = Stub(RetryAfter(3600), RetryAfter(3600))
+    intent = Intent("mail", provider, idempotent=False if source == "effect" else "forever")
+    if source == "lookup":
+        intent = Intent("mail", raising(Boom()), reconcile=provider)
+        j.recover("receipts", intents=lambda _: [intent])
+
+    def recover() -> tuple[object, ...]:
+        stop = j.recover("receipts", intents=lambda _: [intent]).stopped
+        assert stop is not None
+        return stop.position, stop.op_id, stop.key, stop.reason, stop.retry_at, type(stop.error)
+
+    for requests in (1, 2):
+        first = recover()
+        clock.advance(3599)
+        assert recover() == first
+        assert len(provider.calls) == requests
+        clock.advance(1)
+
+
+@pytest.mark.parametrize("cause", ["retry", "final effect", "wrong clock"])
+def test_remembered_delay_ends_early(open_journal: Open, cause: str) -> None:
+    now = START
+    j = open_journal(clock=lambda: now)
+    event = j.append("orders", 1, op_id="1")
+    mailer = Mailer(3600)
+    j.recover("receipts", intents=mailer.intents)
+
+    if cause == "retry":
+        Admin(Journal(j._handle)).retry_consumer("receipts", actor="eve", reason="the quota was raised")
+    elif cause == "final effect":
+        j.recover(0, intents=mailer.intents)
+    else:
+        now -= 86_400 * 10**9
+
+    assert j.recover("receipts", intents=mailer.intents) == event.position
+    assert len(mailer.called_at) == 2
+
+
+def test_queued_retry_runs_during_the_delay_and_does_not_end_it(open_journal: Open) -> None:
+    j = open_journal()
+    admin = Admin(Journal(j._handle))
+    mailers = {"skipped": Mailer(3600), "delayed": Mailer(3600)}
+    skipped = j.append("orders", 1, op_id="skipped").position
+    j.append("orders", 2, op_id="delayed")
+    recover = partial(j.recover, "receipts", intents=lambda event: mailers[event.op_id].intents(event))
+    recover()
+    admin.skip_event("receipts", skipped, actor="eve", reason="later")
+    recover()
+
+    admin.retry_consumer("receipts", skipped=skipped, actor="eve", reason="now")
+    recover()
+
+    assert [len(mailer.called_at) for mailer in mailers.values()] == [2, 1]
+
+
+def test_new_owner_waits_for_the_rest_of_the_delay(open_journal: Open) -> None:
+    clock = ManualClock()
+    j = open_journal(clock=clock)
+    position = j.append("orders", 1, op_id="1").position
+    mailer = Mailer(3600)
+    j.recover("receipts", intents=mailer.intents)
+    clock.advance(3599.7)
+
+    mailer.consume(j)
+    j.wait_for_cursor("receipts", position)
+
+    first, second = mailer.called_at
+    assert second - first >= 0.29
+
+
+def test_new_owner_that_waits_for_hours_is_not_hung(open_journal: Open) -> None:
+    clock = ManualClock()
+    j = open_journal(clock=clock)
+    plain = Journal(j._handle)
+    j.append("orders", 1, op_id="1")
+    mailer = Mailer(3 * 3600)
+    j.recover("receipts", intents=mailer.intents)
+    mailer.consume(j)
+    wait_until(lambda: status_of(plain).is_running)
+
+    clock.advance(2 * 3600)
+
+    status = status_of(plain)
+    assert (status.reason, status.is_stuck, len(mailer.called_at)) == ("failed", False, 1)
+
+
+def test_cursor_of_recover_is_stuck_only_if_the_provider_refuses_again(open_journal: Open) -> None:
+    clock = ManualClock()
+    j = open_journal(clock=clock)
+    j.append("orders", 1, op_id="1")
+    intent = Intent("mail", raising(RetryAfter(3600)), idempotent=False)
+
+    for is_stuck in (False, True):
+        j.recover("receipts", intents=lambda _: [intent])
+        clock.advance(3600)
+        status = status_of(Journal(j._handle))
+        assert (status.is_stuck, status.retry_at) == (is_stuck, clock())

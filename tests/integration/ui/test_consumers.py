@@ -10,7 +10,9 @@ from playwright.sync_api import Page, expect
 import journal
 from journal.admin import Admin
 from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.exports import Exports
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
+from tests.support.stubs import Stub
 from tests.support.threads import wait_until
 
 SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
@@ -49,6 +51,32 @@ def test_refused_address_is_skipped_and_runs_once_it_is_fixed(page: Page, tmp_pa
         submit(page, "Run event", "tries the skipped event")
         wait_until(lambda: not status_of(j).skipped)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
+
+
+@pytest.mark.needs("chromium")
+def test_event_that_ends_the_process_is_skipped(page: Page, tmp_path: Path) -> None:
+    Exports(tmp_path).exit_in_process(4)
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        page.goto(str(client.base_url))
+        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="exports").click()
+        expect(page.locator("#heading")).to_contain_text("what ends the process")
+        page.get_by_label("Skip the event").check()
+        page.get_by_label("Even if an effect may have happened").check()
+        submit(page, "Apply", "was skipped")
+        assert [each.op_id for each in status_of(j).skipped] == ["huge"]
+
+
+@pytest.mark.needs("chromium")
+def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None:
+    mail = journal.Intent("mail", Stub(journal.RetryAfter(3600), None), idempotent=False)
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        j.append("orders", 1, op_id="1")
+        j.recover("receipts", intents=lambda _: [mail])
+        page.goto(str(client.base_url.join("consumer?name=receipts")))
+        expect(page.locator("#records")).to_contain_text("Delayed until")
+        page.get_by_label("Retry now").check()
+        submit(page, "Apply", "tries again")
+        assert j.recover("receipts", intents=lambda _: [mail]).ran == 1
 
 
 @pytest.mark.needs("chromium")
