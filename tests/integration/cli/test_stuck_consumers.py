@@ -96,7 +96,6 @@ def test_hung_call_names_its_process_and_is_resolved_after_a_restart(receipts: R
     with receipts.running() as j:
         wait_until_stuck(j, "uncertain")
         assert "later effects" in paste(status(receipts, 1), "resolve", "no\nnot in the mail log\n")
-        paste(status(receipts, 0), "retry")
         wait_until_current(j)
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
 

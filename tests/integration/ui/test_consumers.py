@@ -11,6 +11,7 @@ import journal
 from journal.admin import Admin
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.exports import Exports
+from tests.support.payouts import Payouts
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
@@ -80,6 +81,30 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
 
 
 @pytest.mark.needs("chromium")
+@pytest.mark.parametrize("store", ["lmdb", "postgres"])
+def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str) -> None:
+    location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
+    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+        payouts = Payouts(j)
+        payouts.refuse("ann")
+        payouts.closed.clear()
+
+        page.goto(f"{client.base_url}consumers")
+        page.get_by_role("link", name="payouts").click()
+        page.locator(".card", has_text="1 refused call").get_by_role("link").click()
+        page.get_by_label("It did not happen").check()
+        submit(page, "Record outcome", "not performed")
+        expect(page.locator("#heading")).to_contain_text("the same idempotency key")
+        assert payouts.recover() == []
+
+        page.get_by_role("link", name="run the skipped event").click()
+        submit(page, "Run event", "tries the skipped event")
+        assert payouts.recover() == ["pay ann", "mail ann"]
+        assert payouts.recover() == []
+        expect(page.locator("#refused, #skipped")).to_have_count(0)
+
+
+@pytest.mark.needs("chromium")
 def test_event_that_cannot_be_decoded_is_skipped(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order(7, "ann")
@@ -101,14 +126,10 @@ def test_hung_call_names_its_process_and_is_resolved_after_a_restart(page: Page,
         expect(page.locator("#actions")).to_be_hidden()
     with receipts.running() as j, stuck_consumer(page, j):
         wait_until_stuck(j, "uncertain")
-        consumer_url = page.url
         page.get_by_role("link", name="mail").click()
         expect(page.locator("#actions")).to_contain_text("the later effects of its event can run")
         page.get_by_label("It did not happen").check()
         submit(page, "Record outcome", "not performed")
-        page.goto(consumer_url)
-        page.get_by_label("Retry now").check()
-        submit(page, "Apply", "tries again")
         wait_until_current(j)
         assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
 
