@@ -21,10 +21,15 @@ class Payouts:
         self.done: list[str] = []
         self.refused_keys: list[str] = []
 
+    def sell(self, seller: str) -> Committed:
+        event = self.j.append("sales", seller, op_id=seller)
+        assert isinstance(event, Committed)
+        return event
+
     def refuse(self, seller: str) -> Committed:
         """Let the consumer pass a payout to a closed account."""
         self.closed.add(seller)
-        event = self.j.append("sales", seller, op_id=seller)
+        event = self.sell(seller)
         self.recover()
         return event
 
