@@ -2,6 +2,8 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
+import inspect
 import os
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -102,12 +104,21 @@ class LoopJournal:
         def call(*arguments: Any, **keywords: Any) -> Any:
             async def start() -> Any:
                 result = method(*arguments, **keywords)
-                return result if hasattr(result, "__anext__") else await result
+                return await result if inspect.isawaitable(result) else result
 
             result = self._loop.run(start)
+            if hasattr(result, "__aenter__"):
+                return self._enter(result)
             return self._iterate(result) if hasattr(result, "__anext__") else result
 
         return call
+
+    @contextlib.contextmanager
+    def _enter(self, block: contextlib.AbstractAsyncContextManager[Any]) -> Iterator[Any]:
+        with contextlib.ExitStack() as stack:
+            value = self._loop.run(block.__aenter__)
+            stack.push(lambda *error: self._loop.run(lambda: block.__aexit__(*error)))
+            yield value
 
     def _iterate(self, items: AsyncIterator[Any]) -> Iterator[Any]:
         end = object()

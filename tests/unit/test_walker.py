@@ -44,6 +44,9 @@ class FakeEffect:
         self.calls.append(f"settle {self.intent.key}, then {following and following.intent.key}")
         return done(Status(self.intent.run()))
 
+    def has_early_intent(self) -> bool:
+        return False
+
     def withdraw(self) -> Steps[None]:
         self.calls.append(f"withdraw {self.intent.key}")
         return done(None)
@@ -68,6 +71,9 @@ class FakeSource:
 
     def passes_logged(self, committed: object) -> bool:
         return False
+
+    def note_last(self, operation: Operation[Order, FakeEffect]) -> None:
+        pass
 
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:
         yield from ()
