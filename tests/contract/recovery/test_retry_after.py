@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -231,3 +232,18 @@ def test_cursor_of_recover_is_stuck_only_if_the_provider_refuses_again(open_jour
         clock.advance(3600)
         status = status_of(Journal(j._handle))
         assert (status.is_stuck, status.retry_at) == (is_stuck, clock())
+
+
+@pytest.mark.slow
+def test_clean_stop_ends_the_wait_of_a_new_owner_and_keeps_the_delay(tmp_path: Path) -> None:
+    mailer = Mailer(3600)
+    with journal.open(tmp_path) as j:
+        j.append("orders", 1, op_id="1")
+        j.recover("receipts", intents=mailer.intents)
+
+        with j.consumer("receipts", intents=mailer.intents) as consumer:
+            wait_until(lambda: status_of(j).is_running)
+
+        assert consumer.done()
+        assert j.recover("receipts", intents=mailer.intents).stopped
+    assert len(mailer.called_at) == 1
