@@ -331,6 +331,37 @@ def test_consumer_of_an_app_outlasts_a_storage_failure_and_ends_with_the_app(pat
 
 
 @pytest.mark.slow
+@pytest.mark.lmdb
+@pytest.mark.not_on("win32", reason="an open file cannot be replaced")
+@pytest.mark.parametrize("is_async", [False, True])
+def test_block_of_an_app_outlasts_a_storage_failure(path: Path, is_async: bool) -> None:
+    sent: list[str] = []
+
+    def serve() -> None:
+        app.journal.wait_for_cursor("mail", order(app.journal, "1"))
+        shutil.copy(path / "data.mdb", path / "copy")
+        (path / "copy").replace(path / "data.mdb")
+        with pytest.raises(errors.JournalClosedError):
+            order(app.journal, "2")
+        app.journal.wait_for_cursor("mail", order(app.journal, "2"))
+
+    async def serve_async() -> bool:
+        async with app.journal_async.consumer("mail", intents=mail(sent.append)) as task:
+            await asyncio.to_thread(serve)
+        return task.done()
+
+    with contextlib.closing(App(path)) as app:
+        if is_async:
+            assert asyncio.run(serve_async())
+        else:
+            with app.journal.consumer("mail", intents=mail(sent.append)) as future:
+                serve()
+            assert future.done()
+
+    assert sent == ["1", "2"]
+
+
+@pytest.mark.slow
 @pytest.mark.postgres
 def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> None:
     server = new_cluster()
@@ -339,6 +370,8 @@ def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> Non
         j.wait_for_cursor("mail", order(j, "1"))
         server.stop()
         wait_until(lambda: log.named("consumer_failed"))
+        with pytest.raises(errors.JournalUnavailableError), j.consumer("new", intents=mail(print), start="end"):
+            pytest.fail("the block has started without a cursor")
         server.start()
 
         with journal.open(server.url) as other:
