@@ -31,6 +31,7 @@ class Provider:
         self._delivered: list[tuple[str, str]] = []
         self._visited: list[str] = []
         self._held: set[str] = set()
+        self._waiting = 0
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler(), bind_and_activate=False)
         self._server.request_queue_size = 128
         self._server.server_bind()
@@ -60,6 +61,14 @@ class Provider:
         with self._changed:
             assert self._changed.wait_for(lambda: self._visited.count(gate) >= times, TIMEOUT_SECONDS), gate
 
+    def wait_until_holding(self) -> None:
+        with self._changed:
+            assert self._changed.wait_for(lambda: self._waiting, TIMEOUT_SECONDS)
+
+    def names(self) -> list[str]:
+        """Return the name of each delivery, in order."""
+        return [name for name, _ in self._delivered]
+
     def deliveries(self, name: str) -> list[str]:
         return [delivery for delivered, delivery in self._delivered if delivered == name]
 
@@ -84,7 +93,9 @@ class Provider:
 
     def _wait_while_held(self, name: str) -> None:
         self._changed.notify_all()
+        self._waiting += 1
         self._changed.wait_for(lambda: name not in self._held)
+        self._waiting -= 1
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
         provider = self
@@ -152,8 +163,8 @@ class Server:
     def is_running(self) -> bool:
         return self._process is not None and self._process.poll() is None
 
-    def start(self, *command: str, **environment: str) -> None:
-        """Start the server and wait until it responds. `{fd}` in the command is replaced by the socket."""
+    def launch(self, *command: str, **environment: str) -> None:
+        """Start the server without waiting for it. `{fd}` in the command is replaced by the socket."""
         descriptor = self._socket.fileno()
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
@@ -166,6 +177,10 @@ class Server:
                 pass_fds=[descriptor],
                 start_new_session=True,  # so that kill() includes the workers
             )
+
+    def start(self, *command: str, **environment: str) -> None:
+        """Launch the server and wait until it responds."""
+        self.launch(*command, **environment)
         # Send only one request. Abandoned ones would stay in the socket's queue, and count towards `--max-requests`.
         with contextlib.closing(HTTPConnection(*self._socket.getsockname())) as connection:
             connection.request("GET", "/health")
