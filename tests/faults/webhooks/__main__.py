@@ -1,4 +1,4 @@
-"""Run four processes that call `recover` with one name through kills and, on PostgreSQL, a lossless failover."""
+"""Run four processes on one cursor through kills, timeouts, clean stops and, on PostgreSQL, a lossless failover."""
 
 import argparse
 import contextlib
@@ -15,6 +15,7 @@ def main() -> None:
     parser.add_argument("store", choices=["lmdb", "postgres"])
     parser.add_argument("--input", type=Path, help="JSON Lines with the keys delivery, event and payload")
     parser.add_argument("--kills", type=int, default=40)
+    parser.add_argument("--consumers", type=int, default=2, help="how many of the processes run a consumer")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     if options.input:
@@ -29,7 +30,15 @@ def main() -> None:
         if options.store == "postgres":
             stack.enter_context(cluster_root())
             location, fail_over = stack.enter_context(replicated_server())
-        counts = run(directory, location, webhooks, kills=options.kills, fail_over=fail_over, seed=options.seed)
+        counts = run(
+            directory,
+            location,
+            webhooks,
+            kills=options.kills,
+            consumers=options.consumers,
+            fail_over=fail_over,
+            seed=options.seed,
+        )
     print(counts)
     print("all checks hold")
 

@@ -73,13 +73,15 @@ def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
 class Campaign:
     """The sender, and the supervisor of the processes."""
 
-    def __init__(self, directory: Path, location: str, forks: Forks) -> None:
+    def __init__(self, directory: Path, location: str, forks: Forks, consumers: int) -> None:
+        self._consumers = consumers
         self._directory = directory
         self._location = location
         self._forks = forks
         self._sent = 0
         self._requests: set[str] = set()
         self.kills = 0
+        self.clean_stops = 0
         (directory / "ledger").touch()
         self._pids = {slot: self._start(slot) for slot in range(PROCESSES)}
 
@@ -94,6 +96,25 @@ class Campaign:
             self._send(batch)
         self._supervise(lambda: self.kills > kills_before)
         self._supervise(self._has_all_requests)
+
+    def stop_during(self, batch: list[Webhook]) -> None:
+        """Stop a process during a request that outlasts the timeouts, and check that no effect is interrupted."""
+        stops_before = self.clean_stops
+        earlier_requests = set(self._requests)
+        (self._directory / "stop").touch()
+        self._send(batch)
+        self._supervise(lambda: self.clean_stops > stops_before)
+        self._supervise(self._has_all_requests)
+        with journal.open(self._location, readonly=True) as j:
+            self._supervise(lambda: not list(j.unfinished()))
+            for request in self._requests - earlier_requests:
+                # An intent that was committed in advance may have been withdrawn.
+                endings = [
+                    (each.phase, each.via)
+                    for each in j.history(request)
+                    if each.phase != "intent" and each.reason != "not-started"
+                ]
+                assert endings == [("accepted", "run")], f"{request} was interrupted: {endings}"
 
     def fail_over_during(self, batch: list[Webhook], fail_over: Callable[[], None]) -> None:
         """Fail over while one process has sent a request, and has not recorded its outcome."""
@@ -112,7 +133,7 @@ class Campaign:
         self._supervise(lambda: not self._pids)
 
     def _start(self, slot: int) -> int:
-        return self._forks.start(str(self._directory), self._location, slot)
+        return self._forks.start(str(self._directory), self._location, slot, self._consumers)
 
     def _send(self, batch: list[Webhook]) -> None:
         for webhook in batch:
@@ -129,7 +150,7 @@ class Campaign:
         return self._requests <= set(read_ledger(self._directory))
 
     def _supervise(self, is_done: Callable[[], bool]) -> None:
-        """Replace each killed process until a condition holds."""
+        """Replace each killed or stopped process until a condition holds."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while not is_done():
             assert time.monotonic() < deadline, f"stuck; missing: {self._requests - set(read_ledger(self._directory))}"
@@ -138,6 +159,9 @@ class Campaign:
                 code = self._forks.exit_code(pid)
                 if code == -signal.SIGKILL:
                     self.kills += 1
+                    self._pids[slot] = self._start(slot)
+                elif code == service.EXIT_STOPPED:
+                    self.clean_stops += 1
                     self._pids[slot] = self._start(slot)
                 elif code is not None:
                     assert code == 0, "a process has failed"
@@ -162,23 +186,27 @@ def run(
     webhooks: list[Webhook],
     *,
     kills: int,
+    consumers: int,
     fail_over: Callable[[], None] | None = None,
     seed: int = 1,
 ) -> dict[str, object]:
-    """Run a campaign, check it, and return its counts."""
+    """Run a campaign, check it, and return its counts. A clean stop follows each kill."""
     rng = random.Random(seed)
-    batches = iter(split(webhooks, kills + 1 if fail_over else kills))
+    faults = 2 * kills
+    batches = iter(split(webhooks, faults + 1 if fail_over else faults))
     with contextlib.closing(Forks(service.__file__)) as forks:
-        campaign = Campaign(directory, location, forks)
+        campaign = Campaign(directory, location, forks, consumers)
         for number in range(kills):
             if fail_over and number == kills // 2:
                 campaign.fail_over_during(next(batches), fail_over)
             campaign.kill_during(next(batches), KILLS[number % len(KILLS)], rng)
+            campaign.stop_during(next(batches))
         campaign.finish()
     check(directory, location, webhooks)
     return {
         "webhooks": len(webhooks),
         "kills": campaign.kills,
+        "clean stops": campaign.clean_stops,
         "requests": len(read_ledger(directory)),
         "stops": dict(Counter(read_lines(directory / "stops"))),
     }

@@ -1,17 +1,23 @@
-"""A process that stores its share of the webhooks, and calls `recover` at startup and after each one."""
+"""A process that stores its share of the webhooks, and stops cleanly at SIGTERM.
 
+It calls `recover` at startup. Then it either runs a consumer, or calls `recover` after each webhook.
+"""
+
+import contextlib
+import itertools
 import json
 import os
 import signal
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
-from journal.errors import CommitFailedError, JournalUnavailableError
+from journal.errors import CommitFailedError, JournalClosedError, JournalUnavailableError
 from tests.support.lines import append_line, read_lines
 from tests.support.stubs import RecordingLogger
 
@@ -21,6 +27,10 @@ Webhook = dict[str, Any]
 CURSOR = "webhooks"
 PROCESSES = 4
 POLL_SECONDS = 0.02
+SLOW_REQUEST_SECONDS = 0.1
+# Calls of `recover` use these in turn. The last one leaves time to sleep through a grace period.
+TIMEOUTS = (0.001, 0.05, None)
+EXIT_STOPPED = 3
 
 
 def requests_of(webhook: Webhook) -> list[str]:
@@ -38,23 +48,46 @@ def read_ledger(directory: Path) -> list[str]:
 class Service:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        self._timeouts = itertools.cycle(TIMEOUTS)
+        self.is_stopping = False
 
-    def serve(self, location: str, slot: int) -> None:
+    def serve(self, location: str, slot: int, *, has_consumer: bool) -> None:
+        signal.signal(signal.SIGTERM, self._request_stop)
+        open_journal = partial(journal.open, location, grace=0.1, logger=RecordingLogger())
+        # The journal closes first, so that it has to stop a running call of `recover`.
+        with ThreadPoolExecutor() as threads, self._retry(open_journal) as j, contextlib.ExitStack() as stack:
+            if has_consumer:
+                self._recover(j)
+                self._retry(lambda: stack.enter_context(j.consumer(CURSOR, intents=self._intents)))
+            work = threads.submit(self._store_webhooks, j, slot, has_consumer=has_consumer)
+            while not self.is_stopping and not work.done():
+                wait([work], timeout=POLL_SECONDS)
+        with contextlib.suppress(JournalClosedError):
+            work.result()
+
+    def _request_stop(self, _number: int, _frame: object) -> None:
+        self.is_stopping = True
+
+    def _store_webhooks(self, j: Journal, slot: int, *, has_consumer: bool) -> None:
         acknowledged = self._directory / f"acknowledged-{slot}"
         number = slot + PROCESSES * len(read_lines(acknowledged))
-        with self._retry(partial(journal.open, location, grace=0.1, logger=RecordingLogger())) as j:
-            self._settle(j)
-            while webhook := self._receive(number):
-                self._retry(partial(j.append, "webhooks", webhook, op_id=webhook["delivery"]))
-                self._crash_point("after-append")
-                append_line(acknowledged, number)
-                self._crash_point("after-acknowledgement")
+        while True:
+            if not has_consumer:
                 self._settle(j)
-                number += PROCESSES
+            webhook = self._receive(number)
+            if webhook is None:
+                return
+            self._retry(partial(j.append, "webhooks", webhook, op_id=webhook["delivery"]))
+            self._crash_point("after-append")
+            append_line(acknowledged, number)
+            self._crash_point("after-acknowledgement")
+            number += PROCESSES
 
     def _receive(self, number: int) -> Webhook | None:
         path = self._directory / f"webhook-{number}"
         while not path.exists():
+            if self.is_stopping:
+                return None
             time.sleep(POLL_SECONDS)
         webhook: Webhook | None = json.loads(path.read_text())
         return webhook
@@ -69,12 +102,17 @@ class Service:
                 time.sleep(POLL_SECONDS)
 
     def _settle(self, j: Journal) -> None:
-        while stop := self._retry(partial(self._recover, j)).stopped:
-            append_line(self._directory / "stops", stop.reason)
+        while self._recover(j).stopped:
             time.sleep(POLL_SECONDS)
 
     def _recover(self, j: Journal) -> journal.Settled:
-        return j.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=90)
+        timeout = next(self._timeouts)
+        settled = self._retry(
+            lambda: j.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=90, timeout=timeout)
+        )
+        if settled.stopped:
+            append_line(self._directory / "stops", settled.stopped.reason)
+        return settled
 
     def _intents(self, event: Committed) -> list[Intent]:
         return [
@@ -87,6 +125,9 @@ class Service:
         with (self._directory / "ledger").open("a") as ledger:
             ledger.write(f"{request}\n")
         self._crash_point("after-request")
+        if self._take_fault("stop"):
+            os.kill(os.getpid(), signal.SIGTERM)
+            time.sleep(SLOW_REQUEST_SECONDS)
         if self._take_fault("await-failover"):
             while not (self._directory / "failover-ended").exists():
                 time.sleep(POLL_SECONDS)
@@ -110,5 +151,8 @@ class Service:
         return True
 
 
-def main(directory: str, location: str, slot: int) -> None:
-    Service(Path(directory)).serve(location, slot)
+def main(directory: str, location: str, slot: int, consumers: int) -> None:
+    service = Service(Path(directory))
+    service.serve(location, slot, has_consumer=slot < consumers)
+    if service.is_stopping:
+        raise SystemExit(EXIT_STOPPED)
