@@ -18,7 +18,7 @@ import sys
 import tempfile
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from playwright.sync_api import Browser
@@ -80,7 +80,8 @@ def fill(app: journal.App, clock: ManualClock, database: pathlib.Path) -> None:
     app.recover()
 
 
-def start_stuck_consumer(j: journal.Journal, threads: ThreadPoolExecutor) -> None:
+@contextlib.contextmanager
+def stuck_consumer(j: journal.Journal) -> Iterator[None]:
     """Run a consumer until it fails on one of the last orders."""
     failed = threading.Event()
 
@@ -90,9 +91,10 @@ def start_stuck_consumer(j: journal.Journal, threads: ThreadPoolExecutor) -> Non
             raise LookupError("no tax rate for the region 'XI'")
         return []
 
-    threads.submit(j.consume, "invoices", intents=invoices, start="beginning", retry=journal.Retry(attempts=1))
-    failed.wait()
-    time.sleep(1)  # for the consumer to store its failure
+    with j.consumer("invoices", intents=invoices, start="beginning", retry=journal.Retry(attempts=1)):
+        failed.wait()
+        time.sleep(1)  # for the consumer to store its failure
+        yield
 
 
 def write_payment_history(path: pathlib.Path) -> None:
@@ -144,12 +146,11 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
         chromium() as browser,
-        ThreadPoolExecutor() as threads,
         contextlib.closing(journal.App(":memory:", events=Order, clock=clock, concurrency=1)) as app,
     ):
         fill(app, clock, pathlib.Path(directory) / "sales.db")
-        start_stuck_consumer(app.journal, threads)
         with (
+            stuck_consumer(app.journal),
             app.worker(),
             serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
             browser.new_page(viewport={"width": 1280, "height": 1036}) as page,

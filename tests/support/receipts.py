@@ -12,7 +12,7 @@ from typing import Any
 
 import journal
 from journal.admin import Admin, CursorStatus
-from tests.support.threads import BackgroundCall, wait_until
+from tests.support.threads import wait_until
 
 _WEEK_NANOSECONDS = 7 * 86_400 * 10**9
 _HANGING = f"""
@@ -50,11 +50,12 @@ class Receipts:
         """Run the consumer. It is stuck after one failure, and then waits for an hour."""
         retry = journal.Retry(attempts=1, initial=3_600, maximum=3_600)
         offset = weeks_ago * _WEEK_NANOSECONDS
-        with journal.open(self.location, events=str, clock=lambda: time.time_ns() - offset) as j:
-            call = BackgroundCall(lambda: j.consume(self.name, intents=self._intents, start="beginning", retry=retry))
-            wait_until(lambda: j.cursors() and status_of(j).is_running)
+        with (
+            journal.open(self.location, events=str, clock=lambda: time.time_ns() - offset) as j,
+            j.consumer(self.name, intents=self._intents, start="beginning", retry=retry),
+        ):
+            wait_until(lambda: status_of(j).is_running)
             yield j
-        call.result()
 
     @contextlib.contextmanager
     def hanging(self) -> Iterator[int]:

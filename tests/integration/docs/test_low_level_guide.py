@@ -15,6 +15,8 @@ from tests.integration.docs.pages import ROOT, check_no_mistakes, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python, read_message, serve
 from tests.support.threads import wait_until
 
+GUNICORN = ["-m", "gunicorn", "wsgiref.simple_server:demo_app", "--bind", "127.0.0.1:0", "--no-control-socket"]
+
 # The guide only mentions `follow`. This route sends its events to a browser.
 FEED = """
 from fastapi import Header
@@ -119,21 +121,26 @@ except RuntimeError:
 
 
 def test_server_and_worker_end_if_a_consumer_raises(capfd: pytest.CaptureFixture[str]) -> None:
-    extend("payments.py", "receipts = None\n")
+    with journal.open("bank.journal") as j:
+        with serve("server:api") as (server, client):
+            client.get("/balances")
+            j.delete_cursor("receipts")
+            assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
+        assert "consumer_ended" in capfd.readouterr().err
 
-    with serve("server:api") as (server, _):
-        assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
-    assert "TypeError: intents" in capfd.readouterr().err
-    with python("worker.py") as worker:
-        assert worker.wait(WAIT_SECONDS) == 1
-    assert "TypeError: intents" in capfd.readouterr().err
+        with python("worker.py") as worker:
+            j.wait_for_cursor("receipts", 0, timeout=WAIT_SECONDS)
+            j.delete_cursor("receipts")
+            assert worker.wait(WAIT_SECONDS) == 1
+        assert "consumer_ended" in capfd.readouterr().err
 
 
-def test_worker_finishes_its_running_effect_on_sigterm() -> None:
+@pytest.mark.parametrize("program", [["worker.py"], GUNICORN], ids=["script", "gunicorn"])
+def test_worker_finishes_its_running_effect_on_sigterm(program: list[str]) -> None:
     extend("payments.py", "mailer.seconds = 0.5\n")
     mailer = FakeProvider("mail.db")
 
-    with journal.open("bank.journal") as j, python("worker.py") as worker:
+    with journal.open("bank.journal") as j, python(*program) as worker:
         j.append("ann", {"type": "paid", "cents": 5}, op_id="1")
         wait_until(mailer.history)
         worker.terminate()
