@@ -398,3 +398,18 @@ def test_erased_event_does_not_keep_its_stream_from_being_reset() -> None:
         j.save_cursor("view", 0)  # as in a rebuild
 
         assert j.reset("orders") == 2
+
+
+def test_cursor_that_is_moved_into_unsaved_progress_is_followed(j: Journal) -> None:
+    first, _, last = j.append_all("orders", [("1", {}), ("2", {}), ("3", {})])
+    seen = []
+
+    def intents(event: Committed) -> list[Intent]:
+        seen.append(event.op_id)
+        move = Intent("move", run=lambda: j.save_cursor("mail", first.position), idempotent=False)
+        return [move] if event.op_id == last.op_id else []
+
+    BackgroundCall(lambda: j.consume("mail", intents=intents, start="beginning"))
+    j.wait_for_cursor("mail", last.position)
+
+    assert seen == ["1", "2", "3", "2", "3"]
