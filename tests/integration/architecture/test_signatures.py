@@ -10,6 +10,7 @@ import journal
 from journal import AsyncJournal, Journal
 
 ITERATORS = {"effects", "follow", "log", "read", "verify"}
+BLOCKS = {"consumer", "projection"}
 METHODS = sorted(name for name, _ in inspect.getmembers(Journal, inspect.isfunction) if not name.startswith("_"))
 PROPERTIES = sorted(name for name, _ in inspect.getmembers(Journal, lambda member: isinstance(member, property)))
 
@@ -31,7 +32,7 @@ def test_open_async_has_the_same_parameters() -> None:
 def test_method_is_awaited_or_an_async_iterator(name: str) -> None:
     method = getattr(AsyncJournal, name)
 
-    assert inspect.iscoroutinefunction(method) == (name not in ITERATORS)
+    assert inspect.iscoroutinefunction(method) == (name not in ITERATORS | BLOCKS)
     assert not inspect.isasyncgenfunction(method)
 
 
