@@ -203,6 +203,43 @@ def test_child_replaces_only_a_postgres_pool_and_leaves_the_parents_open(vault: 
     assert engine.pool is inherited
 
 
+@needs_fork
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_keys_of_a_child_survive_when_its_parent_closes_sqlite(tmp_path: Path) -> None:
+    engine = sa.create_engine(f"sqlite:///{tmp_path / 'keys.db'}")
+    with engine.connect() as db:
+        assert db.exec_driver_sql("PRAGMA journal_mode = WAL").scalar() == "wal"
+    vault = Vault(engine, [OLD_KEY])
+    vault.install()
+    vault.create("ann")
+    context = multiprocessing.get_context("fork")
+    parent_has_closed = context.Event()
+
+    def seal(subject: str) -> None:
+        parent_has_closed.wait()
+        vault.create(subject)
+        (tmp_path / subject).write_text(vault.seal(subject, ADDRESS).token)
+
+    subjects = ["bob", "cy", "dee", "eve"]
+    children = [context.Process(target=seal, args=(subject,)) for subject in subjects]
+    for child in children:
+        child.start()
+    engine.dispose()
+    parent_has_closed.set()
+    for child in children:
+        child.join()
+
+    for subject in subjects:
+        assert vault.reveal(Sealed(subject, (tmp_path / subject).read_text())) == ADDRESS
+
+
+def test_interrupt_that_invalidates_the_connection_reaches_the_caller(vault: Vault, engine: sa.Engine) -> None:
+    sa.event.listen(engine, "do_execute", lambda *_: sys.exit())
+
+    with pytest.raises(SystemExit):
+        vault.shred("ann")
+
+
 @pytest.mark.parametrize("other", ["bob", "shredded"])
 def test_row_of_another_subject_is_refused(vault: Vault, engine: sa.Engine, other: str) -> None:
     sealed = vault.seal("ann", ADDRESS)
