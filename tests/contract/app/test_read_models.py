@@ -248,6 +248,22 @@ def test_higher_version_deletes_nothing_if_an_event_is_unreadable(shop: Shop, is
     assert shop.rows() == [*rows, 1]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_lost_checkpoint_deletes_nothing_if_an_event_is_unreadable(shop: Shop, is_async: bool) -> None:
+    shop.app.journal.append_all("till", [(str(cents), cents) for cents in range(300)])
+    shop.app.journal.append("till", "another type", op_id="other")
+    shop.deploy().rebuild()
+    rows = shop.rows()
+    with contextlib.closing(shop.connect()) as db:
+        db.execute("DROP TABLE journal_read_models")
+
+    shop.deploy(events=int)
+    recover: Any = (lambda: asyncio.run(shop.app.recover_async())) if is_async else shop.app.recover
+    with pytest.raises(InvalidOperationError):
+        recover()
+    assert shop.rows() == rows
+
+
 def test_higher_version_checks_the_events_without_the_lock(shop: Shop) -> None:
     seen = []
 
