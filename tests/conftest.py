@@ -48,6 +48,7 @@ OPTIONAL_REQUIREMENTS = {
     "compiler",
     "django 6",
     "eager tasks",
+    "logrotate",
     "network file system",
     "pid namespaces",
     "root",

@@ -22,6 +22,7 @@ from journal.cli.common import (
     fail,
     format_count,
     handle_errors,
+    open_logger,
     print_json,
     print_line,
     print_report,
@@ -125,7 +126,16 @@ def rebuild(
     Until it ends, queries see only part of the data. Workers can keep running, and finish an interrupted rebuild.
     If events were compacted, it fails before it deletes anything.
     """
-    opener = import_app(target)._opener  # noqa: SLF001 - private to users
+    app = import_app(target)
+    with open_logger() as logger:
+        if logger is not None:
+            app._options["logger"] = logger  # noqa: SLF001 - private to users
+        _rebuild(app, target, name, as_json)
+    print_report(f"rebuilt read model {name!r}", as_json, event="rebuilt", name=name)
+
+
+def _rebuild(app: App, target: str, name: str, as_json: bool) -> None:
+    opener = app._opener  # noqa: SLF001 - private to users
     if name not in opener.registry.read_models:
         fail(f"{target} has no read model named {name!r}; it has {sorted(opener.registry.read_models) or 'none'}")
     with handle_errors(TypeError):
@@ -135,7 +145,6 @@ def rebuild(
             ReadModel(opener, name)._rebuild(on_progress)  # noqa: SLF001 - `rebuild` reports no progress
     except Exception as error:  # noqa: BLE001 - the read model's functions can raise anything
         fail("; ".join([error_text(error, redact), *getattr(error, "__notes__", ())]))
-    print_report(f"rebuilt read model {name!r}", as_json, event="rebuilt", name=name)
 
 
 def _print_findings(findings: list[Finding]) -> None:

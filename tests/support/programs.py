@@ -23,6 +23,12 @@ def temporal() -> str:
     return shutil.which("temporal") or _missing("`temporal` is not on PATH; conda-forge has it as temporalio-cli")
 
 
+def logrotate() -> str:
+    """Return the path of `logrotate`, which may be only on the `PATH` of root."""
+    path = shutil.which("logrotate") or shutil.which("/usr/sbin/logrotate")
+    return path or _missing("`logrotate` is missing; run `apt-get install logrotate`")
+
+
 def _missing(message: str) -> NoReturn:
     if os.environ.get("JOURNAL_REQUIRE_PROGRAMS") == "1":
         pytest.fail(message)
