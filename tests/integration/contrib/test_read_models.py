@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import os
 import sqlite3
 import subprocess
 import sys
@@ -357,6 +358,8 @@ def test_commands_rebuild_and_run_a_read_model(on_sqlite: Database, tmp_path: Pa
         app.journal.append("till", 1, op_id="a")
         assert "it has ['sales']" in run([*command, "rebuild", "shop:app", "sails"]).stderr
         assert "rebuilt read model 'sales'" in run([*command, "rebuild", "shop:app", "sales"]).stdout
+        run([*command, "rebuild", "shop:app", "sales"], env=os.environ | {"JOURNAL_LOG": "operator.log"})
+        assert "read_model_reset" in (tmp_path / "operator.log").read_text()
         assert on_sqlite.rows() == [1]
         with subprocess.Popen([*command, "worker", "shop:app", "--handler", "sales"], cwd=tmp_path) as worker:
             try:
