@@ -34,7 +34,8 @@ class Collector:
     """Handler `collect` charges an invoice once per job. The schedule `nightly` submits `due` and waits for them.
 
     Attributes:
-        failure: Raised by each charge. `ConnectionError` is definite, and `TimeoutError` is ambiguous.
+        failure: Raised by each charge. `ConnectionError` is definite, `PermissionError` is permanent, and
+            `TimeoutError` is ambiguous.
         charges: The ID of each invoice that was charged.
         method: The effect that `collect` calls: "charge", or "debit" as after a change of the code.
         additions: Fields that `collect` adds to the invoice that it passes.
@@ -56,7 +57,7 @@ class Collector:
             self.charges.append(invoice["id"])
             return f"ch-{len(self.charges)}"
 
-        common: Any = {"not_performed": ConnectionError, "retry": Retry(2, jitter=False)}
+        common: Any = {"not_performed": ConnectionError, "permanent": PermissionError, "retry": Retry(2, jitter=False)}
         effects = {name: app.effect(name=name, **common)(request_payment) for name in ("charge", "debit")}
         self.charge = effects["charge"]
 

@@ -10,8 +10,7 @@ import pytest
 
 from benchmarks.__main__ import SUITES
 from tests.integration.docs import pages
-from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands, wide_lines
-from tests.support import cli
+from tests.integration.docs.pages import PAGES, ROOT, read_blocks, wide_lines
 from tests.support.programs import django_6_python
 
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
@@ -99,30 +98,3 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
     ]
 
     assert missing == []
-
-
-def commands() -> list[str]:
-    """Return every `journal ...` command line that a page shows."""
-    found = []
-    for block in BLOCKS:
-        if block.language == "bash":
-            parts = block.text.replace("\\\n", " ").replace("&&", "\n").splitlines()
-        elif block.language == "console":
-            parts = [command for command, _ in read_commands(block)]
-        else:
-            continue
-        found += [part.strip() for part in parts if part.strip().startswith("journal ")]
-    return sorted(set(found))
-
-
-@pytest.mark.parametrize("command", commands())
-def test_documented_command_and_options_exist(command: str) -> None:
-    words = command.split(" #", maxsplit=1)[0].split()[1:]
-    options = [word.split("=")[0] for word in words if word.startswith("-")]
-    names = [name.split() for name in cli.COMMANDS if words[: len(name.split())] == name.split()]
-
-    done = cli.run(*max(names, key=len, default=words[:1]), "--help")
-
-    assert done.exit_code == 0, done.output
-    assert names or words == options
-    assert [option for option in options if option not in done.stdout] == []

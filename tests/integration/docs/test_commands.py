@@ -1,0 +1,246 @@
+"""Run every `journal` command that a page shows, in a block or in prose, on each store.
+
+A command keeps its options, but gets the IDs and files of an `Incident`. Omitted arguments are added.
+"""
+
+import contextlib
+import re
+import shlex
+import sqlite3
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import journal
+from tests.integration.docs.pages import PAGES, read_blocks, read_commands
+from tests.support.cli import COMMANDS, GROUPS, json_logger, run
+from tests.support.incident import Collector
+
+ALTERNATIVES = {
+    "retry": [["job_id", "--all", "--consumer"]],
+    "cancel": [["job_id", "--all"]],
+    "erase": [["job_id", "--stream", "--effect"]],
+    "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
+    "cursor": [["--to", "--delete"]],
+    "store restore": [["path", "--mark"]],
+}
+"""Each of these commands needs one parameter from each of its lists. The first is the default."""
+COMPANIONS = {"--pass-logged": "--logs", "--follow": "--limit"}
+"""The second option is added to the first, which would otherwise need an earlier command or never end."""
+
+
+def read_lines(page: Path) -> Iterator[str]:
+    """Yield the shell commands in the blocks of a page, and the code spans in its prose."""
+    for block in read_blocks(page):
+        if block.language == "bash":
+            yield from block.text.replace("\\\n", " ").replace("&&", "\n").splitlines()
+        elif block.language == "console":
+            yield from (command.replace("\\\n", " ") for command, _ in read_commands(block))
+    prose = re.sub(r"(```+).*?\1", "", page.read_text(encoding="utf-8"), flags=re.DOTALL)
+    yield from re.findall(r"`([^`]+)`", re.sub(r"\n[> ]*", " ", prose))
+
+
+def collect() -> list[tuple[str, list[str]]]:
+    """Return the name and the options of each distinct command. An unknown command keeps all its words as its name."""
+    found = set()
+    for page in PAGES:
+        for line in read_lines(page):
+            if not re.match(r"\s*journal [a-z-]", line):
+                continue
+            words = shlex.split(line.partition(" | ")[0], comments=True)[1:]
+            options = {word.partition("=")[0] for word in words if word.startswith("--")}
+            names = [name for name in COMMANDS if words[: len(name.split())] == name.split()]
+            other_words = [word for word in words if word not in options]
+            name = max(names, key=len, default=" ".join(other_words))
+            found.add((name, frozenset(options - {"--help"})))
+    return sorted((name, sorted(options)) for name, options in found)
+
+
+def is_for_both_stores(name: str, options: list[str]) -> bool:
+    """Return whether a command works on an existing journal, and its help does not limit it to PostgreSQL."""
+    if name not in COMMANDS or name == "demo":
+        return False
+    return COMMANDS[name].rich_help_panel != "PostgreSQL" and "--sql" not in options
+
+
+def complete(name: str, options: list[str]) -> set[str]:
+    """Return the names of the options, and of the other parameters that the command needs."""
+    wanted = {*options, "--reason", "--port"}
+    wanted |= {parameter.opts[0] for parameter in COMMANDS[name].params if parameter.required}
+    wanted |= {COMPANIONS[option] for option in options if option in COMPANIONS}
+    for choices in ALTERNATIVES.get(name, []):
+        if wanted.isdisjoint(choices):
+            wanted.add(choices[0])
+    return wanted
+
+
+class Incident(Collector):
+    """A journal in which a command finds something to do. `values` has the value for each parameter."""
+
+    def __init__(self, new_location: Callable[[], str]) -> None:
+        super().__init__(new_location(), grace=0, logger=json_logger(Path("app.log")))
+        self.charge.audit(lambda since, until: [])
+        self.app.read_model(lambda: sqlite3.connect("sales.db"), reset=["SELECT 1"], name="sales")(
+            lambda db, event: None
+        )
+        self.new_location = new_location
+        self.event = self.app.journal.append("orders", 1, op_id="order-1")
+        self.values: dict[str, Any] = {
+            "path": self.location,
+            "source": self.location,
+            "destination": "copy",
+            "target": "documented:app",
+            "files": "app.log",
+            "job_id": "invoice-1",
+            "key": "invoice-1",
+            "kind": "handler",
+            "name": "collect",
+            "handler": "collect",
+            "stream": "orders",
+            "position": self.event.position,
+            "--accepted": '"ch-1"',
+            "--concurrency": 2,
+            "--consumer": "receipts",
+            "--error": "down",
+            "--handler": "collect",
+            "--last": 10,
+            "--limit": 1,
+            "--log": "operator.log",
+            "--logs": "app.log",
+            "--look-up-for": 0,
+            "--name": "charge",
+            "--not-performed": "not found",
+            "--port": 0,
+            "--reason": "documented",
+            "--since": "25h",
+            "--status": "parked",
+            "--stream": "orders",
+            "--through": 1,
+            "--to": "end",
+        }
+
+    def prepare(self, name: str, wanted: set[str]) -> None:
+        """Cause the situation that a command is meant for."""
+        if name in ("skip", "cursor") or "--consumer" in wanted:
+            self._fail_consumer()
+        elif name.startswith("store "):
+            self._prepare_store(name, wanted)
+        elif name == "resolve":
+            self._prepare_effect(wanted)
+        elif wanted & {"--accept-changes", "--as-new"}:
+            self.change_argument("invoice-1")
+        else:
+            self._prepare_job(name)
+        for group in self.admin.failures():
+            self.values.setdefault("--group", group.id)
+
+    def _fail_consumer(self) -> None:
+        def refuse(*_: object) -> None:
+            raise journal.NotPerformed("the mailbox is blocked")
+
+        self.app.journal.recover(
+            "receipts", start="beginning", intents=lambda event: [journal.Intent("receipt", run=refuse)]
+        )
+        self.values["name"] = "receipts"
+
+    def _prepare_store(self, name: str, wanted: set[str]) -> None:
+        if name == "store confirm-restored":
+            self.app.journal.backup("backup")
+            self.app.journal.effect("lost", run=lambda: "sent")
+            self.values["path"] = self.new_location()
+            journal.restore("backup", self.values["path"])
+        elif name == "store restore" and "--mark" not in wanted:
+            self.app.journal.backup("backup")
+            self.values |= {"source": "backup", "path": self.new_location()}
+        else:
+            self.app.recover()
+
+    def _prepare_effect(self, wanted: set[str]) -> None:
+        has_failed = "--failed" in wanted
+        self.park("invoice-1", failure=PermissionError if has_failed else TimeoutError)
+        [effect] = self.admin.attention(failed=has_failed)
+        self.values |= {"target": "invoice-1", "--at": effect.record.position, "--group": effect.group}
+
+    def _prepare_job(self, name: str) -> None:
+        match name:
+            case "effects acknowledge":
+                self.duplicate("invoice-1")
+                self.values["target"] = "invoice-1"
+            case "retry" | "cancel" | "deliver":
+                self.park("invoice-1")
+            case "resume":
+                self.admin.pause("handler", "collect", actor="ann", reason="outage")
+            case "rebuild":
+                self.values["name"] = "sales"
+            case "jobs run-schedule":
+                self.app.recover()
+                self.values["name"] = "nightly"
+            case "audit providers":
+                self.app.recover()
+            case _:
+                self.submit("invoice-1")
+                self.app.recover()
+
+    def arguments(self, name: str, wanted: set[str]) -> Iterator[object]:
+        for parameter in COMMANDS[name].params:
+            for word in wanted.intersection(parameter.opts + parameter.secondary_opts):
+                is_option = word.startswith("--")
+                if is_option:
+                    yield word
+                if not (is_option and parameter.is_flag):
+                    assert word in self.values, f"add a value for {word} to Incident.values"
+                    yield self.values[word]
+
+
+@pytest.fixture
+def incident(
+    new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Incident]:
+    monkeypatch.chdir(tmp_path)
+    incident = Incident(new_journal_location)
+    monkeypatch.setitem(sys.modules, "documented", SimpleNamespace(app=incident.app))
+    monkeypatch.setattr(sys, "path", list(sys.path))  # A command that imports an app adds the current directory.
+    yield incident
+    incident.app.close()
+
+
+@pytest.fixture
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """End the commands that run until Ctrl+C as soon as they have started."""
+    monkeypatch.setattr("journal.cli.worker.stop_signals", lambda _: contextlib.nullcontext(lambda: None))
+    monkeypatch.setattr("uvicorn.Server.run", lambda *_: None)
+    monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)
+
+
+DOCUMENTED = collect()
+FOR_BOTH_STORES = {
+    " ".join([name, *options]).replace(" --reason", ""): (name, options)
+    for name, options in DOCUMENTED
+    if is_for_both_stores(name, options)
+}
+"""Commands that differ only in `--reason`, which is always added, run once."""
+
+
+def test_documented_commands_and_options_exist() -> None:
+    parsers = COMMANDS | GROUPS
+    assert {name for name, _ in DOCUMENTED} - GROUPS.keys() == COMMANDS.keys()
+    for name, options in DOCUMENTED:
+        known = {word for parameter in parsers[name].params for word in parameter.opts + parameter.secondary_opts}
+        assert set(options) <= known, name
+
+
+@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.parametrize("command", FOR_BOTH_STORES)
+def test_documented_command_succeeds_on_each_store(incident: Incident, command: str) -> None:
+    name, options = FOR_BOTH_STORES[command]
+    wanted = complete(name, options)
+    incident.prepare(name, wanted)
+    incident.app.close()
+
+    result = run(*name.split(), *incident.arguments(name, wanted))
+
+    assert result.exit_code == 0, result.output
