@@ -40,12 +40,19 @@ def unread_paths(data: Any, decoded: Any, path: Path = ()) -> Iterator[Path]:
 def lacks_field(data: Any, decoded: Any, cls: type, key: str) -> bool:
     """Return whether a `cls` instance, at any depth, was decoded without a field. In an array, `key` is an index."""
     if type(decoded) is cls:
-        if type(data) is dict and key not in data:
+        if type(data) is dict and data.keys().isdisjoint(_with_aliases(cls, key)):
             return True
         is_array = type(data) is list and key.isdigit()
         if is_array and len(data) - len(struct_tag(cls)) <= int(key):
             return True
     return any(lacks_field(part, value, cls, key) for part, value, _ in stored_parts(data, decoded, ()))
+
+
+def _with_aliases(cls: type, key: str) -> list[Any]:
+    for field in model_fields(cls) or ():
+        if field.json_name == key:
+            return [key, *(source[0] for source in sources_of(cls, field))]
+    return [key]
 
 
 def _unread_keys(data: Any, decoded: Any) -> list[Any]:

@@ -1,6 +1,7 @@
 """Declares the classes of different releases with each supported library."""
 
 import dataclasses
+from decimal import Decimal
 from typing import Any
 
 import attrs
@@ -33,3 +34,33 @@ def pydantic_model(name: str, /, **fields: Any) -> Any:
 
 
 LIBRARIES = [struct, dataclass, attrs_class, pydantic_model]
+
+
+def factory(model: Any, function: Any) -> Any:
+    """Return a default that calls `function`, for one of `LIBRARIES`."""
+    if model is attrs_class:
+        return attrs.Factory(function)
+    fields: dict[Any, Any] = {struct: msgspec.field, dataclass: dataclasses.field, pydantic_model: pydantic.Field}
+    return fields[model](default_factory=function)
+
+
+@dataclasses.dataclass
+class Terms:
+    days: int = 30
+    notes: list[str] = dataclasses.field(default_factory=list)
+
+
+# The type and the factory of fields that are the same in each read.
+CONSTANT_FACTORIES: dict[str, tuple[Any, Any]] = {
+    "empty_list": (list[str], list),
+    "empty_dict": (dict[str, int], dict),
+    "empty_text": (str, str),
+    "zero": (Decimal, Decimal),
+    "text_or_list": (str | list[str], list),
+    "literal_text": (str, lambda: "EUR"),
+    "literal_number": (int, lambda: 24 * 60),
+    "none": (str | None, lambda: None),
+    "copied_list": (list[str], ["mail"].copy),
+    "nested_class": (Terms, Terms),
+    "nested_instance": (Terms, lambda: Terms(days=7)),
+}

@@ -17,7 +17,7 @@ import pytest
 import journal
 from journal import App, Committed, Journal
 from journal._store import OUTBOX, Pending, Write, pack_u64
-from tests.support.models import LIBRARIES, dataclass, struct
+from tests.support.models import CONSTANT_FACTORIES, LIBRARIES, dataclass, factory, struct
 from tests.support.outbox import stored_entry
 from tests.support.postgres import connect
 
@@ -74,6 +74,25 @@ def test_event_that_omits_a_random_default_is_refused(path: Any, refund_type: An
         (refused,) = app.journal.outbox()
         assert "$.id" in str(refused.reason)
         assert "validate_default" not in str(refused.reason)
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+def test_event_that_omits_todays_date_is_refused(open_journal: Open, path: Any, model: Any) -> None:
+    line = model("Line", on=(date, factory(model, date.today)))
+    enqueue(path, {"line": {}}, {"line": {"on": "2026-01-02"}}, {"line": None})
+    j = open_journal(events=model("Sold", line=line | None))
+
+    assert j.drain() == 2
+    (refused,) = j.outbox()
+    assert "lacks Line.on" in str(refused.reason)
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+def test_event_may_omit_fields_with_constant_factories(open_journal: Open, path: Any, model: Any) -> None:
+    fields = {name: (hint, factory(model, function)) for name, (hint, function) in CONSTANT_FACTORIES.items()}
+    enqueue(path, {})
+
+    assert open_journal(events=model("Sold", **fields)).drain() == 1
 
 
 def test_event_with_a_private_lock_is_refused_with_advice(open_journal: Open, path: Any) -> None:

@@ -16,7 +16,7 @@ import pytest
 import journal
 from journal.errors import CorruptRecordError
 from tests.support.cli import run
-from tests.support.models import dataclass, pydantic_model, struct
+from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct
 
 Open = Callable[..., journal.Journal]
 MODELS = [struct, dataclass, pydantic_model]
@@ -103,6 +103,49 @@ def test_class_with_a_new_name_or_required_field_is_followed_through_its_upcast(
 
     j = open_journal(events=changed | Withdrawn, upcast=upcast | printed_upcast(error))
     assert [each.data for each in j.read()] == [changed(cents=5, currency="EUR")]
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+@pytest.mark.parametrize("name", ["Credited", "Deposited"])
+def test_class_that_no_longer_reads_its_events_needs_an_upcast(open_journal: Open, model: Any, name: str) -> None:
+    store(open_journal, model("Deposited", cents=int)(cents=5))
+    changed = model(name, cents=int, currency=str)
+    events = changed | model("Withdrawn", cents=int)
+
+    error = refusal(open_journal, "read as Withdrawn", events=events)
+
+    assert "with all its required fields, in upcast={None: ...}" in str(error)
+    j = open_journal(events=events, upcast={None: lambda old: changed(**old, currency="EUR")})
+    assert [each.data for each in j.read()] == [changed(cents=5, currency="EUR")]
+
+
+def test_upcast_that_the_old_events_would_miss_is_refused(open_journal: Open) -> None:
+    store(open_journal, dataclass("Deposited", amount=int)(amount=5))
+    in_cents = dataclass("InCents", amount=int)
+    upcast = {"Deposited": lambda old: in_cents(amount=old["amount"] * 100)}
+    outcome = "read as InCents without their upcast"
+
+    assert "give the class a tag" in str(refusal(open_journal, outcome, events=in_cents, upcast=upcast))
+    error = refusal(open_journal, outcome, events=in_cents | Withdrawn, upcast=upcast)
+
+    j = open_journal(events=in_cents | Withdrawn, upcast=upcast | printed_upcast(error))
+    assert [each.data for each in j.read()] == [in_cents(amount=500)]
+
+
+@pytest.mark.parametrize("model", MODELS)
+def test_class_may_be_split_by_one_of_its_fields(open_journal: Open, model: Any) -> None:
+    store(open_journal, model("Changed", kind=str, cents=(int, 0), note=NOTE)(kind="in", cents=5))
+    deposited = model("Deposited", kind=constant("in"), cents=int)
+
+    j = open_journal(events=deposited | model("Closed", kind=constant("closed")))
+
+    assert [each.data for each in j.read()] == [deposited(cents=5)]
+
+
+def test_sole_class_of_another_service_is_not_refused(open_journal: Open) -> None:
+    store(open_journal, dataclass("Mailed", to=str)(to="ann"))
+
+    open_journal(events=Deposited | Withdrawn)
 
 
 def test_event_with_a_field_called_type_needs_an_upcast_for_its_value(open_journal: Open) -> None:
@@ -229,9 +272,6 @@ CORRECT: dict[str, Callable[[Any], tuple[Any, Any]]] = {
         model("Closed", kind=constant("closed"), reason=str),
     ),
     "scalar": lambda model: (model("Deposited", cents=int, note=NOTE), str),
-    "renamed": lambda model: (model("Credited", cents=int), model("Closed", reason=str)),
-    "two versions": lambda model: (model("DepositedV1", cents=int), model("DepositedV2", cents=int, note=NOTE)),
-    "name reused": lambda model: (model("DepositedV1", cents=int), model("Deposited", cents=int, currency=str)),
 }
 
 
