@@ -89,8 +89,10 @@ def _rate(bounds: Bounds) -> tuple[int, float] | None:
     return (bounds.rate, bounds.period / 1e9) if bounds.rate else None
 
 
-def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zone: FindZone) -> list[ScheduleStatus]:
-    """Return the schedules, ordered by name."""
+def schedule_statuses(
+    reader: Reader, paused: Container[str], now: int, find_zone: FindZone, *, awaits_confirmation: bool
+) -> list[ScheduleStatus]:
+    """Return the schedules, ordered by name. One that a pause or a restore holds back is not late."""
     records = schedules.read_schedules(reader)
     streams = get_all(reader, [STREAMS + schedules.stream_of(name).encode() for name in records])
     heads = get_all(reader, [keys.GROUP_HEADS + keys.name_key(name) + keys.SCHEDULE_ORDER for name in records])
@@ -101,7 +103,8 @@ def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zon
             spec = ScheduleSpec(record.when, record.timezone, zone, missed="latest", overlap=True)
             next_at = next(schedules.ticks_after(spec, schedules.done_until(record, now)), None)
         late_seconds = 0.0
-        if next_at is not None and record.name not in paused:
+        is_held_back = awaits_confirmation or record.name in paused
+        if next_at is not None and not is_held_back:
             late_seconds = max(now - next_at, 0) / 1e9
         status = ScheduleStatus(
             name=record.name,

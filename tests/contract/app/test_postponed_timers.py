@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -10,16 +11,18 @@ import pytest
 
 from journal import App
 from journal._core.jobs.running.branches import OpenCall, Replay, Wait
+from journal.admin import Admin
 from journal.cli.postgres import mark_restored
 from journal.testing import ManualClock
 from tests.support.cli import run
 from tests.support.restores import Shop
-from tests.support.service import COMPLETED, status
+from tests.support.service import BY, COMPLETED, add_handler, status
 from tests.support.threads import wait_until
 
 DAY = 86_400
 POSTPONED = ("waiting", "restored")
 TIMERS = ("sleep", "async-sleep", "branch", "delay", "child", "debounce", "tick", "timeout")
+POSTPONED_JOBS = len(TIMERS) - 1  # The tick gets no job before the confirmation.
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
@@ -111,7 +114,7 @@ def test_running_worker_continues_every_timer_after_the_confirmation(shop: Shop)
     shop.lose(lambda: shop.clock.advance(DAY))
 
     with shop.app.worker():
-        wait_until(lambda: count_postponed(shop.app) == len(TIMERS))
+        wait_until(lambda: count_postponed(shop.app) == POSTPONED_JOBS)
         assert shop.sent == []
         shop.j.confirm_restored()
         wait_until(lambda: set(shop.sent) == set(TIMERS))
@@ -126,7 +129,7 @@ def test_failover_under_a_running_worker_postpones_every_timer(postgres_url: str
         with app.worker():
             mark_restored(postgres_url)
             clock.advance(DAY)
-            wait_until(lambda: count_postponed(app) == len(TIMERS))
+            wait_until(lambda: count_postponed(app) == POSTPONED_JOBS)
             assert not renewed
             app.journal.confirm_restored()
             wait_until(lambda: renewed == set(TIMERS))
@@ -140,7 +143,7 @@ def test_postponed_jobs_are_not_run_again_and_status_explains_them(shop: Shop) -
     shop.clock.advance(3_600)
     shop.app.recover()
 
-    assert (shop.j.head(), count_postponed(shop.app)) == (head, len(TIMERS))
+    assert (shop.j.head(), count_postponed(shop.app)) == (head, POSTPONED_JOBS)
     shop.app.close()
     assert "Sleeps, delays and schedules" in " ".join(run("status", shop.location).output.split())
 
@@ -363,7 +366,7 @@ def test_repeated_job_replaces_a_postponed_one_with_debounce_and_follows_it_with
     assert shop.sent == ["first", "second", "final"]
 
 
-def test_ticks_behind_a_postponed_one_follow_the_policy_for_missed_ticks(shop: Shop) -> None:
+def test_ticks_before_the_confirmation_follow_the_policy_for_missed_ticks(shop: Shop) -> None:
     app = shop.app
     app.schedule(DAY, name="all", missed="all", overlap=False)(lambda tick: shop.send("all"))
     app.schedule(DAY, name="latest", missed="latest", overlap=False)(lambda tick: shop.send("latest"))
@@ -373,9 +376,61 @@ def test_ticks_behind_a_postponed_one_follow_the_policy_for_missed_ticks(shop: S
         shop.clock.advance(DAY)
         app.recover()
     assert shop.sent == []
+    assert [schedule.is_late for schedule in Admin(shop.j).status().schedules] == [False] * 3
 
     shop.j.confirm_restored()
     app.recover()
 
-    assert (shop.sent.count("all"), shop.sent.count("latest")) == (4, 2)
-    assert shop.sent.count("overlap") == 4  # No tick was held back, so none was missed.
+    assert sorted(shop.sent) == ["all"] * 4 + ["latest", "overlap"]
+
+
+def test_tick_that_the_backup_has_not_started_waits_for_the_confirmation(shop: Shop) -> None:
+    shop.app.schedule(DAY, name="sweep")(lambda tick: shop.send())
+    shop.app.recover()
+    Admin(shop.j).run_schedule("sweep", **BY)
+    shop.lose()
+
+    shop.app.recover()
+
+    assert (count_postponed(shop.app), shop.sent) == (1, [])
+
+
+def test_delay_that_has_elapsed_at_the_submission_waits_for_the_confirmation(shop: Shop) -> None:
+    app, past = shop.app, datetime(2020, 1, 1, tzinfo=UTC)
+
+    @app.handler
+    def renew(name: str) -> None:
+        shop.send(name)
+
+    @app.handler
+    def parent(name: str) -> None:
+        renew.submit(name, id=name, delay=past)
+
+    shop.lose()
+
+    renew.submit("none", id="none")
+    renew.submit("zero", id="zero", delay=0)
+    renew.submit("date", id="date", delay=past)
+    renew.submit("epoch", id="epoch", delay=datetime.fromtimestamp(0, UTC))
+    asyncio.run(renew.submit_async("async", id="async", delay=past))
+    parent.submit("child", id="child")
+    app.recover()
+    assert shop.sent == ["none"]
+
+    shop.j.confirm_restored()
+    app.recover()
+    assert sorted(shop.sent) == ["async", "child", "date", "epoch", "none", "zero"]
+
+
+def test_elapsed_delay_does_not_wait_for_the_clock_of_its_submitter(tmp_path: Path) -> None:
+    ahead = ManualClock()
+    ahead.advance(DAY)
+    with contextlib.closing(App(tmp_path / "journal", clock=ahead)) as app:
+        job = add_handler(app, "renew", lambda _: None).submit(1, id="a", delay=0)
+        assert status(job) == ("pending", None)
+        assert [entry.fields["due_at"] for entry in app.journal.log() if "submission" in entry.kind] == [None]
+
+    with contextlib.closing(App(tmp_path / "journal", clock=ManualClock())) as app:
+        renew = add_handler(app, "renew", lambda _: None)
+        app.recover()
+        assert status(renew.job("a")) == COMPLETED

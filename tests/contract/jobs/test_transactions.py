@@ -72,6 +72,21 @@ def test_enqueueing_for_a_retired_handler_is_refused(cluster: Site) -> None:
         work.submit(1, id="a", connection=connection)
 
 
+@pytest.mark.parametrize("delay", [0, 60], ids=["at the submission", "in the outbox"])
+def test_entry_whose_delay_has_elapsed_waits_for_the_confirmation_of_a_restore(cluster: Site, delay: int) -> None:
+    mark_restored(cluster.location)
+    renew = add_handler(cluster.app, "renew", lambda _: "renewed")
+    with connect(cluster.location) as connection:
+        job = renew.submit(1, id="a", delay=delay, connection=connection)
+        cluster.clock.advance(120)
+    cluster.recover()
+    assert status(job) == ("waiting", "restored")
+
+    cluster.app.journal.confirm_restored()
+    cluster.recover()
+    assert job.result(0) == "renewed"
+
+
 def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(cluster: Site) -> None:
     mark_restored(cluster.location)
     charge = cluster.effect("charge")

@@ -172,6 +172,23 @@ with app.override("other.journal", clock=clock, replay=True):
 """)
 
 
+def test_task_whose_run_after_has_passed_waits_for_the_confirmation_of_a_restore() -> None:
+    run("""
+app.journal.backup("restored.journal")
+with app.override("restored.journal"):
+    overdue = add.using(run_after=timezone.now() - datetime.timedelta(days=1))
+    overdue.enqueue(1)
+    with transaction.atomic():
+        overdue.enqueue(2)
+    assert [job.status for job in app.jobs()] == ["pending"] * 2
+    app.recover()
+    assert [(job.reason, job.due_at) for job in app.jobs()] == [("restored", None)] * 2
+    app.journal.confirm_restored()
+    app.recover()
+    assert sorted(notes()) == ["1", "2"]
+""")
+
+
 @needs_signals
 def test_killed_task_is_parked_unless_its_queue_is_repeatable() -> None:
     die = 'os.environ["DIE"] = "1"; app.recover()'

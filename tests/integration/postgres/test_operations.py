@@ -153,6 +153,9 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
         assert len(sql(postgres_url, "TABLE operations")) == 27
         assert len(sql(postgres_url, "TABLE effects")) == len(list(app.journal.effects())) == 3
 
+        running.submit(8, id="overdue", delay=0)
+        assert sql(postgres_url, "SELECT status, due_at FROM jobs WHERE id = 'overdue'") == [("pending", None)]
+
 
 def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:

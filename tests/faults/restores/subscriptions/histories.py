@@ -18,7 +18,7 @@ from tests.faults.restores.subscriptions.customer import Customer, Invoice, Requ
 from tests.faults.restores.subscriptions.service import ACCOUNTS, Kind, Service
 
 VIOLATIONS = ("wrong", "lost", "repeated", "misbooked", "early", "late", "stuck")
-LIMITS = ("unbooked", "past-date")
+LIMITS = ("unbooked",)
 DECISIONS = ("as-new", "accept-changes")
 OUTAGE_DAYS = (0, 2)  # With two days, an overdue renewal leads to another.
 DECISIONS_MAX = 10  # More than any history has charges.
@@ -110,7 +110,6 @@ class Rehearsal:
         self._old_log.write_bytes(self._log.read_bytes())
         for _ in range(outage_days):
             self._begin_day()
-        self._restore_day = self._customer.day
         journal.restore(self._backup, self._new_location, clock=self._clock)
         self._stack.enter_context(self._app.override(self._new_location))
 
@@ -186,15 +185,10 @@ class Rehearsal:
             if invoice in owed and not charged[invoice]:
                 yield "lost"
             if invoice not in owed and charged[invoice]:
-                yield "past-date" if self._was_submitted_again_overdue(invoice) else "wrong"
+                yield "wrong"
             if booked[invoice] != charged[invoice]:
                 is_excused = not booked[invoice] and self._was_lost_with_cancellation(invoice)
                 yield "unbooked" if is_excused else "misbooked"
-
-    def _was_submitted_again_overdue(self, invoice: Invoice) -> bool:
-        """Return whether a repeated request has submitted this invoice's job with a `delay` in the past."""
-        follows_lost_request = Request("subscribe", invoice.contract, invoice.day - 1) in self._lost_requests
-        return self._kind.timer == "delay" and follows_lost_request and invoice.day <= self._restore_day
 
     def _was_lost_with_cancellation(self, invoice: Invoice) -> bool:
         """Return whether the restore has lost both the payment of this renewal and the end of its contract."""

@@ -23,7 +23,9 @@ class Kind(NamedTuple):
         return "/".join(self)
 
 
-KINDS = [Kind(timer, route) for timer in ("sleep", "delay", "loop", "sweep") for route in ("command", "job")]
+TIMERS = ("sleep", "delay", "direct-delay", "loop", "sweep")
+"""With "direct-delay", the first renewal is submitted outside any job, as a web request would do."""
+KINDS = [Kind(timer, route) for timer in TIMERS for route in ("command", "job")]
 
 
 @dataclass
@@ -91,6 +93,7 @@ class Service:
         timers = {
             "sleep": self._declare_chain,
             "delay": self._declare_chain,
+            "direct-delay": self._declare_chain,
             "loop": self._declare_loop,
             "sweep": self._declare_sweep,
         }
@@ -103,6 +106,8 @@ class Service:
             self._handle_request.submit(request, id=key)
         else:
             self._app.journal.execute(change_contract, request, key=key)
+        if self._kind.timer == "direct-delay" and request.action == "subscribe":
+            self._renew_after(Invoice(request.contract, request.day))
 
     def account(self) -> Account:
         account: Account = self._app.journal.load(STREAM).state
@@ -138,7 +143,8 @@ class Service:
     def _declare_requests(self) -> None:
         def begin_contract(first: Invoice) -> None:
             # In the other order, the charge would keep the timer from starting before a confirmation.
-            self._renew_after(first)
+            if self._kind.timer != "direct-delay":
+                self._renew_after(first)
             self._collect(first)
 
         def handle_request(request: Request) -> None:
@@ -156,7 +162,7 @@ class Service:
 
     def _declare_chain(self) -> Callable[[Invoice], object]:
         """Give each renewal a job, which sleeps or is delayed until its date, and submits the next one."""
-        is_delayed = self._kind.timer == "delay"
+        is_delayed = self._kind.timer != "sleep"
 
         @self._app.handler
         def renew(invoice: Invoice) -> None:

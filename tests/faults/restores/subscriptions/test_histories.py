@@ -9,6 +9,7 @@ from tests.faults.restores.subscriptions.histories import VIOLATIONS, History, h
 from tests.faults.restores.subscriptions.service import KINDS, Kind
 
 LEAVES = History(("subscribe",), ("cancel",), outage_days=2)
+JOINS_AND_LEAVES = History((), ("subscribe", "cancel"), outage_days=2)
 PAYS_LEAVES_AND_RETURNS = History(("subscribe",), ("renew", "cancel", "subscribe"), outage_days=2)
 EACH_TIMER = [Kind("sleep", "command"), Kind("delay", "job"), Kind("loop", "job"), Kind("sweep", "command")]
 
@@ -17,6 +18,7 @@ EACH_TIMER = [Kind("sleep", "command"), Kind("delay", "job"), Kind("loop", "job"
 def test_no_charge_is_wrong_lost_or_repeated(kind: Kind, tmp_path: Path) -> None:
     sample = [history for history in histories(2) if history.lost and history.outage_days]
     assert LEAVES in sample
+    assert JOINS_AND_LEAVES in sample
 
     for history in sample:
         counts = run(kind, history, tmp_path)
@@ -33,7 +35,9 @@ def test_payment_that_is_lost_with_its_cancellation_stays_unbooked(kind: Kind, t
 
 @pytest.mark.postgres
 @pytest.mark.parametrize("kind", EACH_TIMER, ids=str)
-@pytest.mark.parametrize("history", [LEAVES, PAYS_LEAVES_AND_RETURNS], ids=["leaves", "returns"])
+@pytest.mark.parametrize(
+    "history", [LEAVES, JOINS_AND_LEAVES, PAYS_LEAVES_AND_RETURNS], ids=["leaves", "joins", "returns"]
+)
 def test_no_charge_is_wrong_lost_or_repeated_on_postgres(
     kind: Kind, history: History, tmp_path: Path, new_postgres_url: Callable[[], str]
 ) -> None:
