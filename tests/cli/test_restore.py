@@ -290,7 +290,7 @@ def test_cut_last_line_causes_only_a_warning(intent: str) -> None:
     "damage, message",
     [
         (lambda line, _: gzip.compress(line)[:-9], "cannot read bad.log"),
-        (lambda line, _: bytes(range(256)), "bad.log has no lines of journal"),
+        (lambda line, _: bytes(range(256)), "bad.log: it is not UTF-8 text"),
         (lambda line, own_id: line.replace(own_id, b"0" * 32), "bad.log has no lines of journal"),
         (lambda line, _: line.partition(b"mail-17")[0] + b"mail-1\n", "line 1 of bad.log"),
         (lambda line, _: line.replace(b"key", b"other"), "line 1 of bad.log"),
