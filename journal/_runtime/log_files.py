@@ -122,7 +122,7 @@ def _require_text(lines: _Lines) -> _Lines:
             raise _UnreadableError(f"it has {archive.lastgroup} data at line {number}; unpack it first")
         if b"journal_id" in text:
             has_events = True
-        elif b"journal_id" in text.replace(b"\0", b""):
+        elif b"journal_id" in text.translate(None, delete=b"\0"):
             raise _UnreadableError(f"line {number} is in UTF-16 or UTF-32; convert it to UTF-8")
         if not has_events:
             has_controls = has_controls or bool(_BINARY_CONTROL.search(text))

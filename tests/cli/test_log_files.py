@@ -123,8 +123,13 @@ def test_unreadable_file_is_an_error_with_its_name(log: bytes, problem: str) -> 
         assert problem in result.stderr
 
 
-def test_line_after_a_torn_key_is_not_taken_for_another_journals(log: bytes) -> None:
-    KEPT.write_bytes(log + b"cache_miss key='k " + log.splitlines()[-1] + b"\n")
+@pytest.mark.parametrize(
+    "torn",
+    [b"cache_miss key='k ", b"effect_accepted journal_id='%s' position=2 INFO:shop:" % (b"0" * 32)],
+    ids=["application", "other journal"],
+)
+def test_line_after_a_torn_key_is_not_taken_for_another_journals(log: bytes, torn: bytes) -> None:
+    KEPT.write_bytes(log + torn + log.splitlines()[-1] + b"\n")
 
     assert run(*AUDIT, KEPT).exit_code == 1
     assert run(*CONFIRM, KEPT).exit_code == 2
