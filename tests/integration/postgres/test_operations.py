@@ -61,8 +61,8 @@ def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_
     def send() -> str:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
         resolve = ("resolve", postgres_url, "mail", "--not-performed", "not found", "--reason", "checked")
-        assert "journal store owners retire" in run(*resolve).stderr
         owner = run_json("store", "owners", postgres_url)[0]["owner"]
+        assert f"`journal store owners retire URL {owner}`" in run(*resolve).stderr
         assert run("store", "owners", "retire", postgres_url, owner).exit_code == 0
         assert run(*resolve).exit_code == 0
         with journal.open(postgres_url) as other:
