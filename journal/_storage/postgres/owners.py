@@ -93,7 +93,9 @@ class Heartbeat:
 
 def read_owners(client: Client, condition: str = "true") -> list[Owner]:
     """Read the owners that match an SQL condition on the view `liveness`, in the order in which they were opened."""
-    rows = client.select(f"SELECT * FROM :schema.liveness WHERE {condition} ORDER BY opened_at")
+    # OFFSET keeps the planner from reading all owners through the index that has this order.
+    matching = f"SELECT * FROM :schema.liveness WHERE {condition} OFFSET 0"
+    rows = client.select(f"SELECT * FROM ({matching}) AS matching ORDER BY opened_at")
     return [msgspec.convert(row | {"status": "ended"} if _has_died(row) else row, Owner) for row in rows]
 
 
