@@ -517,14 +517,14 @@ def test_line_of_a_due_retry_counts_as_an_info_line_despite_its_error(shop: Shop
     [
         "the application has opened journal_id {own}",
         "the application logs each journal_id and position",
-        "effect_intended journal_id='other' position=9 key='{own}' attempt=1 kind='durability/effect'",
+        "effect_intended journal_id='{other}' position=9 key='{own}' attempt=1 kind='durability/effect'",
     ],
     ids=["own-id", "field-names", "other-journal"],
 )
 def test_line_that_is_about_no_record_of_the_journal_is_ignored(shop: Shop, line: str) -> None:
     shop.lose()
     with shop.logs[0].open("a") as log:
-        log.write(line.format(own=shop.j.journal_id) + "\n")
+        log.write(line.format(own=shop.j.journal_id, other="0" * 32) + "\n")
     shop.j.confirm_restored(logs=shop.logs)
     assert lost_effects(shop) == 0
 
