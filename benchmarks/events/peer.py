@@ -2,7 +2,9 @@
 
 # ruff: noqa: D102 - `Store` documents the methods
 
+import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import cache, cached_property
@@ -16,7 +18,8 @@ from eventsourcing.application import AggregateNotFoundError, Application
 from eventsourcing.persistence import Tracking
 from eventsourcing.projection import ApplicationSubscription
 
-from benchmarks.events.stores import PAGE_EVENTS, SNAPSHOT_EVERY, Store
+from benchmarks.events.peer_effects import Effects
+from benchmarks.events.stores import PAGE_EVENTS, SLOTS, SNAPSHOT_EVERY, Store
 from benchmarks.events.totals import Totals
 
 
@@ -30,6 +33,7 @@ class EventSourcing(Store):
         self._app = _Counters(settings(location) | tuning)
         self._location = location
         self._checkpoint = 0
+        self._prompt: threading.Event | None = None
 
     def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
         stream_id, now = _stream_id(stream), datetime.now(UTC)
@@ -38,6 +42,8 @@ class EventSourcing(Store):
             for version, event in enumerate(events, expected + 1)
         ]
         self._app.save(*wrapped)
+        if self._prompt:
+            self._prompt.set()
 
     def append_across(self, streams: Sequence[str], event: Any, expected: int) -> None:
         now = datetime.now(UTC)
@@ -73,12 +79,36 @@ class EventSourcing(Store):
     def _tracking(self) -> Any:
         return self._app.factory.tracking_recorder()
 
-    @contextmanager
-    def consuming(self, send: Callable[[Any], object]) -> Iterator[None]:
+    def send_new(self, send: Callable[[Any], object]) -> None:
         for position, event in self._read_after(self._tracking.max_tracking_id(self._app.name) or 0):
             send(event)
             self._tracking.insert_tracking(Tracking(self._app.name, position))
+
+    @contextmanager
+    def consuming(self, send: Callable[[Any], object]) -> Iterator[None]:
+        self.send_new(send)
         yield
+
+    @contextmanager
+    def consuming_live(self, send: Callable[[Any], object]) -> Iterator[None]:
+        # SQLite has no subscriptions, so each append prompts a thread, as in the library's MultiThreadedRunner.
+        prompt = self._prompt = threading.Event()
+        stopping = threading.Event()
+
+        def consume() -> None:
+            while not stopping.is_set():
+                self.send_new(send)
+                prompt.wait()
+                prompt.clear()
+
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(consume)
+            try:
+                yield
+            finally:
+                stopping.set()
+                prompt.set()
+                running.result()
 
     @contextmanager
     def projecting(self, apply: Callable[[Any], object]) -> Iterator[None]:
@@ -103,7 +133,7 @@ class EventSourcing(Store):
                 counter.add(event)
         self._app.save(*counters)  # Only loading an aggregate caches it.
 
-    def use_reaction(self, send: Callable[[Any], object]) -> None:
+    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
         def react(page: list[tuple[int, Any]]) -> None:
             for position, event in page:
                 send(event)
@@ -143,6 +173,28 @@ class EventSourcing(Store):
 
     def close(self) -> None:
         self._app.close()
+
+
+class EventSourcingWithIntents(EventSourcing):
+    """The same on SQLite, but it saves an intent before each effect and the outcome after it."""
+
+    def __init__(self, directory: str) -> None:
+        super().__init__(directory, functions=False)
+        self._effects = Effects(directory, self._app, send=lambda _: None)
+
+    def send_new(self, send: Callable[[Any], object]) -> None:
+        self._effects.send = send
+        self.drain()
+
+    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
+        self._effects.send = send
+
+    def drain(self) -> None:
+        self._effects.pull_and_process(self._app.name)
+
+    def close(self) -> None:
+        self._effects.close()
+        super().close()
 
 
 class _Happened(domain.DomainEvent):

@@ -22,6 +22,8 @@ from benchmarks.events.totals import Totals
 
 SNAPSHOT_EVERY = 100
 """The journal's default."""
+SLOTS = 8
+"""The default `concurrency` of an app."""
 PAGE_EVENTS = 1_000
 """The size of a page of the log. In `eventsourcing`, the default of 10 would make reading it slow."""
 
@@ -78,6 +80,14 @@ class Store(ABC):
         """Run a consumer that calls `send` with each new event, and records that it has done so."""
         raise NotImplementedError
 
+    def consuming_live(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
+        """Run the consumer of `consuming` in a thread, which also handles the events that are appended meanwhile."""
+        raise NotImplementedError
+
+    def send_new(self, send: Callable[[Any], object]) -> None:
+        """Call `send` with each event after a saved cursor, and record that it was sent."""
+        raise NotImplementedError
+
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         """Run a consumer that calls `apply` with each new event, for a read model with its checkpoint in memory."""
         raise NotImplementedError
@@ -98,8 +108,11 @@ class Store(ABC):
         """Run a command that loads a stream and appends to it, and return the number of earlier events."""
         return self.load_and_append(stream, event)
 
-    def use_reaction(self, send: Callable[[Any], object]) -> None:
-        """Make `drain` and `serve` call `send` with each new event, and record that they have done so."""
+    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
+        """Make `drain` and `serve` call `send` with each new event, and record that they have done so.
+
+        Only the journal uses `slots` and `is_async`.
+        """
         raise NotImplementedError
 
     def use_read_model(self, report: Callable[[Any], object]) -> Totals:
@@ -132,6 +145,7 @@ class JournalStore(Store):
     def __init__(self, location: str) -> None:
         self._location = location
         self._checkpoint = 0
+        self._slots = SLOTS
         self._journal = journal.open(location)
         self._resources = ExitStack()
 
@@ -173,6 +187,12 @@ class JournalStore(Store):
     def consuming(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
         return self._running(partial(self._journal.consume, "mail", intents=partial(intents, send), start="beginning"))
 
+    def consuming_live(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
+        return self.consuming(send)
+
+    def send_new(self, send: Callable[[Any], object]) -> None:
+        self._journal.recover("mail", intents=partial(intents, send), start="beginning")
+
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         def apply_page(page: list[journal.Committed]) -> None:
             for committed in page:
@@ -209,11 +229,27 @@ class JournalStore(Store):
     @cached_property
     def _app(self) -> journal.App:
         self._journal.close()  # A process can open a directory only once.
-        app = self._resources.enter_context(closing(journal.App(self._location, events=dict)))
+        app = self._resources.enter_context(closing(journal.App(self._location, events=dict, concurrency=self._slots)))
         self._journal = app.journal
         return app
 
-    def use_reaction(self, send: Callable[[Any], object]) -> None:
+    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
+        self._slots = slots
+        if is_async:
+            self._declare_async_reaction(send)
+        else:
+            self._declare_reaction(send)
+
+    def _declare_async_reaction(self, send: Callable[[Any], object]) -> None:
+        @self._app.effect
+        async def mail(event: Any) -> None:
+            send(event)
+
+        @self._app.reaction(dict, name="react", start="beginning")
+        async def react(committed: journal.Committed) -> None:
+            await mail(committed.data)
+
+    def _declare_reaction(self, send: Callable[[Any], object]) -> None:
         @self._app.effect
         def mail(event: Any) -> None:
             send(event)

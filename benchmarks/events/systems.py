@@ -1,4 +1,4 @@
-"""The systems that the `events` suite compares, by name."""
+"""The systems that the `events` and `local` suites compare, by name."""
 
 from collections.abc import Callable
 
@@ -8,8 +8,10 @@ from benchmarks.events.stores import BareLMDB, JournalStore, SQLite, Store
 def open_store(system: str, location: str) -> Store:
     """Open or create a system's store in a directory, or in the schema at a URL."""
     if system.startswith("eventsourcing"):
-        from benchmarks.events.peer import EventSourcing
+        from benchmarks.events.peer import EventSourcing, EventSourcingWithIntents
 
+        if system.endswith("with intents"):
+            return EventSourcingWithIntents(location)
         return EventSourcing(location, functions=system.endswith("with functions"))
     classes: dict[str, Callable[[str], Store]] = {"journal": JournalStore, "SQLite": SQLite, "bare LMDB": BareLMDB}
     return classes[system](location)

@@ -1,4 +1,4 @@
-"""The workloads of the `events` suite.
+"""The workloads of the `events` and `local` suites.
 
 Each prepares an empty store, and returns a function that runs one round and returns the events per second. A round
 checks its results outside the measured time. `samples` are the events to store, which are repeated as needed.
@@ -10,10 +10,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from queue import SimpleQueue
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, Store
+from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, SLOTS, Store
 
 Round = Callable[[], float]
 
@@ -201,11 +203,35 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool, count: int 
     return run
 
 
-def reactions(store: Store, samples: Sequence[Any], *, count: int = BATCH_EVENTS) -> Round:
+def live(store: Store, samples: Sequence[Any], *, in_background: bool) -> Round:
+    """Append one event at a time, and wait for its effect. Either a consumer or the caller runs the effect."""
+    event, sequences = samples[0], itertools.count()
+    sent: SimpleQueue[Any] = SimpleQueue()
+
+    def call() -> Any:
+        store.append("stream", [event], next(sequences))
+        if not in_background:
+            store.send_new(sent.put)
+        return sent.get(timeout=TIMEOUT_SECONDS)
+
+    def run() -> float:
+        consumer = store.consuming_live(sent.put) if in_background else nullcontext()
+        with consumer:
+            call()  # Do not measure the start of the consumer.
+            rate = _rate(store, call, lambda: event)
+        check(store, sent.qsize(), 0)
+        return rate
+
+    return run
+
+
+def reactions(
+    store: Store, samples: Sequence[Any], *, count: int = BATCH_EVENTS, slots: int = SLOTS, is_async: bool = False
+) -> Round:
     """Run a reaction with one effect for each event of a backlog. Each event has its own stream."""
     events, numbers = itertools.cycle(samples), itertools.count()
     sent: list[Any] = []
-    store.use_reaction(sent.append)
+    store.use_reaction(sent.append, slots=slots, is_async=is_async)
     store.drain()
 
     def run() -> float:

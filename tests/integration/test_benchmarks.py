@@ -2,15 +2,28 @@
 
 import os
 import re
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from importlib import metadata
 from pathlib import Path
 
 import pytest
 
+from benchmarks.events.systems import open_store
+
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
+EFFECTS = [
+    "Effects in `consume`",
+    "Effects in reactions",
+    "Effects in reactions, 32 slots",
+    "Effects in reactions, `async def`",
+    "One live event, in a consumer",
+    "One live event, in the caller",
+]
+START = "Process start to first `recover`"
 
 pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
 
@@ -27,14 +40,23 @@ def run_with_only(packages: list[str], directory: Path, *suites: str) -> subproc
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
+def compared_rows(output: str, caption: str) -> set[str]:
+    """Return the labels of the rows that have a ratio, in the table after a caption."""
+    table = output.partition(caption)[2].split("\n\n")[1]
+    return {row.split("|")[1].strip() for row in table.splitlines() if " / **" in row}
+
+
 def test_default_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert "1 of 7: Append" in result.stderr
+    assert "1 of 12: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
-    assert result.stdout.count("\n| ---") == 1
+    assert result.stdout.count("\n| ---") == 2
+    assert "Equal work" not in result.stdout
+    logged = compared_rows(result.stdout, "The cost of logging")
+    assert logged >= {"Append", "`recover`, new events", START, *EFFECTS}
     assert re.search(r"`recover`, new events +\| 1 +\| \d", result.stdout)
 
 
@@ -42,7 +64,22 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert re.search(r"Effects in reactions .* / \*\*[\d.]+\*\* / ", result.stdout)
+    assert compared_rows(result.stdout, "without INFO lines") >= {"Append", *EFFECTS}
+    assert compared_rows(result.stdout, "Equal work") == {START, *EFFECTS}
+
+
+def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp_path: Path) -> None:
+    def count_records() -> int:
+        with closing(sqlite3.connect(tmp_path / "effects.db")) as database:
+            return len(database.execute("SELECT * FROM stored_events").fetchall())
+
+    counts_during_effects: list[int] = []
+    with closing(open_store("eventsourcing with intents", str(tmp_path))) as store:
+        store.append("orders", ["first", "second"], 0)
+        store.send_new(lambda _: counts_during_effects.append(count_records()))
+
+    assert counts_during_effects == [1, 3]
+    assert count_records() == 4
 
 
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:
