@@ -427,8 +427,8 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
                 break
         assert statements > 40
         admin.execute("SELECT setval('public.statements', 980)")
-    assert migrate(url) == 8
-    assert migrate(f"{url}?schema=retried") == 0
+    assert migrate(url).format_before == 8
+    assert migrate(f"{url}?schema=retried").format_before == 0
 
 
 def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_url: str, tmp_path: Path) -> None:

@@ -119,7 +119,7 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
         def compare() -> int:
             names = "handler id status reason error result labels worker failures".split()  # noqa: SIM905 - shorter
             times = [f"round(extract(epoch FROM {name}))" for name in ("submitted_at", "updated_at", "due_at")]
-            columns = ", ".join([*names, "operation_position", "parent_handler", "parent_id", *times])
+            columns = ", ".join([*names, "event_position", "parent_handler", "parent_id", *times])
             expected = [
                 (
                     *(getattr(job, name) for name in names),
@@ -129,7 +129,7 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
                 )
                 for job in app.jobs()
             ]
-            assert sql(postgres_url, f"SELECT {columns} FROM jobs ORDER BY operation_position") == expected
+            assert sql(postgres_url, f"SELECT {columns} FROM jobs ORDER BY event_position") == expected
             return len(expected)
 
         collector.diverge("diverged")

@@ -97,7 +97,7 @@ def test_schema_with_other_tables_is_rejected(postgres_url: str) -> None:
 
 def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) -> None:
     journal.open(postgres_url).close()
-    sql(postgres_url, "UPDATE header SET schema_version = 7")
+    sql(postgres_url, "UPDATE header SET schema_version = schema_version + 1")
 
     with journal.open(postgres_url) as j:
         sql(postgres_url, "UPDATE header SET schema_version = 8, oldest_client = 7")
@@ -207,8 +207,8 @@ def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
 def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], str]) -> None:
     schema, direct, scripted = import_postgres("schema"), new_postgres_url(), new_postgres_url()
 
-    assert [migrate(direct), migrate(direct)] == [0, 8]
-    sql(scripted, schema.creation_sql(import_postgres("url").parse_url(scripted)))
+    assert [migrate(direct).format_before, migrate(direct).format_before] == [0, 8]
+    sql(scripted, schema.migration_sql(import_postgres("url").parse_url(scripted)))
 
     for url in (direct, scripted):
         journal.open(url, create=False).close()
@@ -219,8 +219,7 @@ def test_script_does_not_change_an_existing_journal(postgres_url: str) -> None:
         j.append("orders", "book", op_id="1")
     script = run("store", "migrate", postgres_url, "--sql").stdout
 
-    with pytest.raises(Exception, match="already exists"):
-        sql(postgres_url, script)
+    sql(postgres_url, script)
 
     with journal.open(postgres_url) as j:
         assert [event.data for event in j.read()] == ["book"]
