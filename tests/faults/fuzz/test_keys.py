@@ -8,7 +8,7 @@ from typing import Any, Final
 import pytest
 from hypothesis import example, given, strategies as st
 
-from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix, key_text
+from journal._codec.keys import decode_key, encode_key, encode_prefix, encoded_key_text, has_prefix, key_text
 from journal._support.sizes import KEY_BYTES_MAX, TUPLE_BYTES_MAX
 from tests.faults.property.model import Key, order, starts_with
 
@@ -34,6 +34,13 @@ def test_key_round_trips(key: Key) -> None:
     again = decode_key(encode_key(key))
 
     assert (again, types_of(again)) == (key, types_of(key))
+
+
+@given(keys)
+@example(("".join(map(chr, range(160))), "\u2028", -(2**70)))
+def test_key_has_the_same_text_when_encoded(key: Key) -> None:
+    """A restore looks for `key_text` in the lines, which are written from encoded keys."""
+    assert encoded_key_text(encode_key(key)) == key_text(key)
 
 
 @given(keys, keys)
