@@ -19,6 +19,7 @@ from benchmarks.measure import Options, hide_creation_warnings
 
 SUITES = {
     "local": "local",
+    "kill": "kill.suite",
     "unit": "unit.suite",
     "events": "events.suite",
     "jobs": "jobs.suite",
@@ -81,7 +82,7 @@ def _import_suite(suite: str) -> ModuleType:
     try:
         return importlib.import_module(f"benchmarks.{SUITES[suite]}")
     except ModuleNotFoundError as error:
-        requirements = "." if suite == DEFAULT_SUITE else "'.[test]' psutil psycopg-pool"
+        requirements = "." if suite in {DEFAULT_SUITE, "kill"} else "'.[test]' psutil psycopg-pool"
         sys.exit(f"The suite `{suite}` needs {error.name}, which is not installed; run `pip install {requirements}`.")
 
 
@@ -147,7 +148,7 @@ def main() -> None:
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
         f"load average {os.getloadavg()[0]:.1f} at the start."
     )
-    if suites != [DEFAULT_SUITE]:  # Its rounds depend on the time that they take.
+    if set(suites) - {DEFAULT_SUITE, "kill"}:  # These two ignore --rounds.
         conditions += f" Rounds: {rounds}."
     print(conditions)
     print(f"Measured with {_describe(CHECKOUT)}.", flush=True)

@@ -82,6 +82,14 @@ def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp
     assert count_records() == 4
 
 
+def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
+    result = run_with_only(DEPENDENCIES, tmp_path, "kill", "--only", "lookup")
+
+    assert result.returncode == 0, result.stderr
+    assert "run `pip install dbos`" in result.stdout
+    assert "| No key, but a lookup | 1 | 1 |\n" in result.stdout
+
+
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path, "local", "unit")
 

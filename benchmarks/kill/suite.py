@@ -1,0 +1,76 @@
+"""Kill each system during a charge, restart it, and print the bank's counts."""
+
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from benchmarks.kill.bank import CASES, Bank
+from benchmarks.measure import Options, installed_version, print_table, progress
+
+OURS = {"app": "effect-journal, `@app.effect`", "intent": "effect-journal, `Intent`"}
+PEERS = {"dbos": "DBOS", "eventsourcing": "`eventsourcing`"}
+TIMEOUT_SECONDS = 120
+"""A process needs a few seconds. This only ends one that hangs."""
+
+CAPTION = """\
+The charges for one order, as the provider counted them. The right number is 1. Each service got SIGKILL after the
+charge and before its record, unless the row says otherwise, and was then restarted."""
+NOTES = """
+*Uncertain* means that the journal does not know whether the charge happened, and that the order waits for an operator.
+An `Intent` that declares nothing is repeated with a warning. `idempotent` is an option of the journal only.
+All systems get the same lookup. The journal calls it after an interruption, and the others before every charge."""
+
+
+def _run_service(arguments: list[str], *, expected_status: int) -> str:
+    command = [sys.executable, "-m", "benchmarks.kill.service", *arguments]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+    if result.returncode != expected_status:
+        raise RuntimeError(f"{arguments} ended with {result.returncode} instead of {expected_status}:\n{result.stderr}")
+    return result.stdout.strip()
+
+
+def _kill_and_restart(disk: Path, part: str, system: str) -> str:
+    """Return one cell of the table."""
+    case = CASES[part]
+    if case.forbids_repeat and system in PEERS:
+        return ""
+    directory = disk / f"{part}-{system}"
+    directory.mkdir()
+    arguments = [system, part, str(directory)]
+
+    _run_service([*arguments, "start"], expected_status=-signal.SIGKILL)
+    if case.key_expires:
+        time.sleep(case.key_seconds)
+    state = _run_service([*arguments, "restart"], expected_status=0)
+
+    bank = Bank(directory, case)
+    charges = bank.count_charges()
+    requests = bank.count_requests()
+    cell = str(charges)
+    if requests != charges:
+        cell += f" ({requests} requests)"
+    if state != "done":
+        cell += f", {state}"
+    return cell
+
+
+def run(options: Options) -> None:
+    """Print one row for each case, and one column for each installed system."""
+    systems = dict(OURS)
+    for package, title in PEERS.items():
+        if version := installed_version(package):
+            systems[package] = f"{title} {version}"
+
+    rows = []
+    with ThreadPoolExecutor(len(systems)) as pool:  # Nothing is timed, so the systems can share the machine.
+        for part, case in CASES.items():
+            if options.selects(part):
+                progress(case.title)
+                cells = pool.map(partial(_kill_and_restart, options.disk, part), systems)
+                rows.append([case.title, *cells])
+    print_table(CAPTION, ["Case", *systems.values()], rows)
+    print(NOTES)
