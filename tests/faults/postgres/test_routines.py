@@ -159,7 +159,7 @@ def test_migration_by_a_superuser_keeps_owners_privileges_and_dependent_views(
     sql(url, "CREATE VIEW public.report AS SELECT operation_position FROM jobs")
     access = f"SELECT name, owner, privileges FROM ({OBJECTS}) AS objects"
     before = sql(url, access)
-    sql(url, "DROP FUNCTION crc32")  # It stands for a routine that a release adds.
+    sql(url, "DROP FUNCTION journal.crc32")  # It stands for a routine that a release adds.
     writer_url = url.replace("postgres@", "shop:x@")
     assert "a role that owns the schema" in run("store", "migrate", writer_url).output
 
