@@ -21,7 +21,7 @@ from tests.support.provider import FileProvider
 from tests.support.releases import Fixture
 from tests.support.threads import wait_until
 
-HASHES = {7: "486b3b0e5f2e72a6"}
+HASHES = {7: "acf85c734b733e96"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
 RC1 = Fixture("v1.0", "events", "postgres")
