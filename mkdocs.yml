@@ -84,6 +84,7 @@ nav:
       - start/commands.md
       - start/fastapi.md
       - start/how-it-works.md
+      - start/design.md
       - start/comparison.md
   - Guides:
       - guides/effects.md
