@@ -30,6 +30,10 @@ There is one module for each kind of call:
     direct       an effect or step outside a job
     reuse        a key that retention has deleted, or should have forgotten
 
+A job that `holding` blocks is parked once its other branches are idle. It waits for one of the logged calls, for the
+release of its function, or for the next confirmation. The commit that parks it checks that none of these has happened
+meanwhile. When one does, `services.holds` wakes the job, which replays and checks again.
+
 To add a reason for waiting:
 
 1. Add it to `WaitReason` in `journal._format.records`. Older releases cannot wake such a job, so it needs a new format.
