@@ -109,7 +109,6 @@ nav:
   - Reference:
       - reference/guarantees.md
       - reference/limits.md
-      - reference/rules.md
       - reference/cli.md
       - reference/errors.md
       - reference/observability.md
