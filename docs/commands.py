@@ -12,6 +12,8 @@ from journal.cli.app import app
 PAGE = pathlib.Path(__file__).parent / "reference" / "cli.md"
 _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
+_SHARED_SECTION = re.compile(rf"^## Shared options\n.*?{_END}", re.DOTALL | re.MULTILINE)
+_SHARED_OPTIONS = {"--actor", "--log", "--handler", "--status", "--prefix", "--label", "--error", "--group", "--parent"}
 
 
 def walk(group: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -28,20 +30,44 @@ COMMANDS = dict(walk(typer.main.get_command(app)))
 
 def renew(text: str) -> str:
     """Return the page with its generated sections updated."""
+    shared = "\n\n".join(["## Shared options", "\n".join(shared_items()), _END])
+    text = _SHARED_SECTION.sub(lambda _: shared, text)
     return _GENERATED.sub(lambda found: render(found[1]), text)
 
 
+def shared_items() -> list[str]:
+    """Return the list items of the options that are described once. `journal cancel` has all of them."""
+    return [item(parameter) for parameter in COMMANDS["cancel"].params if parameter.opts[0] in _SHARED_OPTIONS]
+
+
 def render(name: str) -> str:
-    """Return a command's heading, help and parameters. `PATH` and `--json` are described once, in the introduction."""
+    """Return a command's heading, help and parameters."""
     command = COMMANDS[name]
     arguments = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
     usage = " ".join(["journal", name, *map(syntax, arguments)])
-    items = [
-        f"- `{syntax(parameter)}`: {describe(parameter)}"
-        for parameter in command.params
-        if parameter.name != "as_json" and (parameter.name != "path" or name == "store restore")
-    ]
+    items = []
+    shared = []
+    for parameter in command.params:
+        # Compare the help too, because an option such as `--prefix` has another meaning in some commands.
+        if item(parameter) in shared_items():
+            shared.append(f"`{parameter.opts[0]}`")
+        elif not is_in_introduction(name, parameter):
+            items.append(item(parameter))
+    if shared:
+        items.append(f"- [Shared options](#shared-options): {', '.join(shared)}.")
     return "\n\n".join(filter(None, [f"## `journal {name}`", f"`{usage}`", command.help, "\n".join(items), _END]))
+
+
+def is_in_introduction(name: str, parameter: Any) -> bool:
+    """Return whether the page's introduction describes this parameter of the command `name`."""
+    if parameter.name == "path":
+        return name != "store restore"
+    return syntax(parameter) in {"--json", "MODULE:APP"}
+
+
+def item(parameter: Any) -> str:
+    """Return the list item for an argument or option."""
+    return f"- `{syntax(parameter)}`: {describe(parameter)}"
 
 
 def syntax(parameter: Any) -> str:
