@@ -1,6 +1,7 @@
-"""Kill and extend the README's service as a reader would."""
+"""Kill, approve and break the README's service as a reader would."""
 
 import pathlib
+import re
 import signal
 import subprocess
 import sys
@@ -9,31 +10,25 @@ import pytest
 
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
-CHARGED_ONCE = "charges: {'order-7': 1}\n"
 DIE_AFTER_CHARGE = """
-import os, runpy
+import os
 from journal.testing import FakeProvider
+from service import app, book
 
 def deliver_and_die(self, key, deliver=FakeProvider.deliver):
     deliver(self, key)
     os.kill(os.getpid(), 9)
 
 FakeProvider.deliver = deliver_and_die
-runpy.run_path("service.py", run_name="__main__")
-"""
-# It has the fields of `Placed`, so code that ignores the type would charge for it.
-SECOND_TYPE = """
-class Quoted(msgspec.Struct, tag=True):
-    cents: int
-
-app = App("service.journal", events=Placed | Quoted)
-"""
-USE_SECOND_TYPE = """
-from service import Quoted, app, bank
-
-app.journal.append("order-8", Quoted(500), op_id="request-2")
+book.submit("ann@example.org", id="booking-7")
 app.recover()
-print(*(type(event.data).__name__ for event in app.journal.read()), bank.deliveries())
+"""
+RESTART = """
+from service import app, book, provider
+
+{action}
+app.recover()
+print(book.job("booking-7").info().status, *provider.deliveries().values())
 app.close()
 """
 
@@ -58,16 +53,22 @@ def test_programs_stay_short() -> None:
     assert lines["service.py"] <= 35
 
 
-def test_service_that_is_killed_after_the_charge_looks_it_up(service: pathlib.Path) -> None:
+@pytest.mark.usefixtures("service")
+def test_killed_service_charges_once_and_mails_after_the_approval() -> None:
+    [approval] = re.findall(r"`(book\.job.*?)`", (ROOT / "README.md").read_text(encoding="utf-8"))
     assert subprocess.call([sys.executable, "-c", DIE_AFTER_CHARGE], timeout=120) == -signal.SIGKILL
 
-    assert python(service.name) == CHARGED_ONCE
-    assert python("-c", "from service import app; print(*(job.status for job in app.jobs()))") == "completed\n"
+    assert python("-c", RESTART.format(action="")) == "waiting 1\n"
+    assert python("-c", RESTART.format(action=approval)) == "completed 1 1\n"
 
 
-def test_second_event_type_breaks_neither_stored_events_nor_the_reaction(service: pathlib.Path) -> None:
-    python(service.name)
+@pytest.mark.slow
+def test_crash_test_fails_if_the_mail_is_wrongly_declared_idempotent(service: pathlib.Path) -> None:
     source = service.read_text(encoding="utf-8")
-    service.write_text(source.replace('\napp = App("service.journal", events=Placed)\n', SECOND_TYPE), encoding="utf-8")
+    broken = source.replace("@app.effect  # no lookup", '@app.effect(idempotent="forever")  # no lookup')
+    service.write_text(broken, encoding="utf-8")
 
-    assert python("-c", USE_SECOND_TYPE) == "Placed Quoted {'order-7': 1}\n"
+    with pytest.raises(subprocess.CalledProcessError) as failure:
+        python("-m", "pytest", "-q", "--tb=short", "test_service.py")
+
+    assert "duplicate" in failure.value.output
