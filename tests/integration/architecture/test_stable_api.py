@@ -73,5 +73,5 @@ def test_readme_and_ticket_service_import_only_names_that_are_kept() -> None:
     exported, others = kept_names()
 
     assert "FakeProvider" in imported
-    # The README states that the helpers of its crash test are provisional.
+    # Only the README's crash test needs other names, and the README calls `crash_points` provisional.
     assert imported - exported - others == {"ManualClock", "crash_points", "fast_forward"}
