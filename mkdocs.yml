@@ -87,6 +87,7 @@ nav:
       - start/design.md
       - start/comparison.md
   - Guides:
+      - guides/service.md
       - guides/effects.md
       - guides/commands.md
       - guides/jobs.md
