@@ -109,7 +109,7 @@ nav:
       - operate/erase.md
   - Reference:
       - reference/guarantees.md
-      - reference/limits.md
+      - reference/hazards.md
       - reference/cli.md
       - reference/errors.md
       - reference/observability.md

@@ -1,4 +1,4 @@
-"""An MkDocs hook that marks the warnings, silent limits and wide tables of a page, for `looks.css` to style.
+"""An MkDocs hook that marks the warnings and wide tables of a page, for `looks.css` to style.
 
 The pages write warnings as blockquotes, because GitHub does not render MkDocs' own syntax for boxes.
 """
@@ -8,18 +8,14 @@ import itertools
 import re
 
 WARNING = re.compile(r"<blockquote>(?=\s*<p><strong>Warning:)")
-SILENT = re.compile(r"<strong>(?=⚠(?: |&nbsp;)(?:Yes|Silent:)</strong>)")
-PARTLY_SILENT = re.compile(r"<strong>(?=⚠)")
 TABLE = re.compile(r"<table>.*?</table>", re.DOTALL)
 HEADING = re.compile(r"<th(?: [^>]*)?>(.*?)</th>", re.DOTALL)
 PHONE_COLUMNS_MAX = 2
 
 
 def on_page_content(content: str, **_: object) -> str:
-    """Return the HTML of a page with its warnings, silent limits and wide tables marked."""
+    """Return the HTML of a page with its warnings and wide tables marked."""
     content = WARNING.sub('<blockquote class="warning-box" role="note">', content)
-    content = SILENT.sub('<strong class="silent">', content)
-    content = PARTLY_SILENT.sub('<strong class="partly-silent">', content)
     return TABLE.sub(lambda table: label_cells(table[0]), content)
 
 

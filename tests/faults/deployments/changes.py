@@ -19,7 +19,7 @@ class Change:
     after: tuple[Edits, ...] = ({},)
     """The earlier releases, each as edits of the one before it."""
     limit: str = ""
-    """For a change that goes wrong without a warning, the words with which the page of limits admits that."""
+    """For a change that goes wrong without a warning, the words with which the page of hazards admits that."""
     subject: str | None = None
     """The words by which a finding of `check` names this change. A safe way without them must pass the check."""
 

@@ -56,7 +56,7 @@ def test_old_and_new_workers_run_side_by_side_on_postgres(postgres_server: str) 
 
 
 def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
-    text = (ROOT / "docs/reference/limits.md").read_text()
+    text = (ROOT / "docs/reference/hazards.md").read_text()
     limits = " ".join(text.split())
     for change in HURRIED:
         if change.worst is Outcome.WRONG:
