@@ -13,7 +13,20 @@ PAGE = pathlib.Path(__file__).parent / "reference" / "cli.md"
 _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
 _SHARED_SECTION = re.compile(rf"^## Shared options\n.*?{_END}", re.DOTALL | re.MULTILINE)
-_SHARED_OPTIONS = {"--actor", "--log", "--handler", "--status", "--prefix", "--label", "--error", "--group", "--parent"}
+_SHARED_OPTIONS = {
+    "--actor",
+    "--log",
+    "--handler",
+    "--status",
+    "--prefix",
+    "--label",
+    "--error",
+    "--group",
+    "--parent",
+    "--reason",
+}
+# The wording in commands without `--dry-run`, which the shared description also covers.
+_REQUIRED_REASON = "- `--reason TEXT`: Why you make this change. Required."
 
 
 def walk(group: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -49,7 +62,7 @@ def render(name: str) -> str:
     shared = []
     for parameter in command.params:
         # Compare the help too, because an option such as `--prefix` has another meaning in some commands.
-        if item(parameter) in shared_items():
+        if item(parameter) in shared_items() or item(parameter) == _REQUIRED_REASON:
             shared.append(f"`{parameter.opts[0]}`")
         elif not is_in_introduction(name, parameter):
             items.append(item(parameter))
