@@ -117,31 +117,12 @@ nav:
       - Python API:
           - Overview: api/index.md
           - api/app.md
-          - api/effect.md
-          - api/handler.md
-          - api/job.md
-          - api/read-model.md
-          - api/limit.md
-          - api/retry.md
-          - api/open.md
+          - api/jobs.md
+          - api/effects.md
           - api/journal.md
           - api/async-journal.md
-          - api/committed.md
-          - api/transaction.md
-          - api/reducer.md
-          - api/tag.md
-          - api/intent.md
-          - api/attempt.md
-          - api/outcomes.md
-          - api/values.md
+          - api/events.md
           - api/exceptions.md
-          - api/admin.md
-          - api/vault.md
-          - api/ui.md
-          - api/metrics.md
+          - api/operations.md
           - api/testing.md
-          - api/http.md
-          - api/sql.md
-          - api/django.md
-          - api/pydantic-ai.md
-          - api/langgraph.md
+          - api/integrations.md

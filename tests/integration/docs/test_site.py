@@ -14,7 +14,7 @@ from tests.support.browser import chromium, find_chromium, serve
 
 pytestmark = pytest.mark.needs("chromium")
 
-PAGES = ["index", "start/commands", "guides/effects", "reference/limits", "api/open"]
+PAGES = ["index", "start/commands", "guides/effects", "reference/limits", "api/events"]
 DESKTOP = 1400
 PHONE = 390
 
