@@ -14,7 +14,7 @@ from tests.support.browser import chromium, find_chromium, serve
 
 pytestmark = pytest.mark.needs("chromium")
 
-PAGES = ["index", "start/commands", "guides/effects", "reference/limits", "api/events"]
+PAGES = ["index", "start/commands", "guides/effects", "reference/hazards", "reference/errors", "api/events"]
 DESKTOP = 1400
 PHONE = 390
 
