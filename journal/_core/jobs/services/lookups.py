@@ -8,7 +8,7 @@ from functools import partial
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.protocol import running_owner
 from journal._core.jobs.model.reading import first_rows
-from journal._core.log.restores import last_restore
+from journal._core.log.restores import unconfirmed_restore
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import CallRecord
@@ -22,8 +22,7 @@ def due_lookups(
 
     Skip effects in flight, and calls whose positions are in `executing`. None is due while a restore is unconfirmed.
     """
-    restore = yield from last_restore(ctx)
-    if restore is not None and not restore.confirmed_at:
+    if (yield from unconfirmed_restore(ctx)):
         return []
     found: list[Row[CallRecord]] = []
     start, now = b"", ctx.now()
