@@ -26,6 +26,7 @@ HASHES = {7: "acf85c734b733e96"}
 
 RC1 = Fixture("v1.0", "events", "postgres")
 RC2 = Fixture("v1.0.0rc2", "upcasts", "postgres")
+RC3 = Fixture("v1.0.0rc3", "defaults", "postgres")
 
 OBJECTS = """
     SELECT oid::regprocedure::text AS name, proowner::regrole::text AS owner, proacl::text AS privileges,
@@ -117,6 +118,20 @@ def test_migrated_routines_and_views_equal_those_of_a_new_journal(
     migrate(postgres_url)
 
     assert sql(postgres_url, OBJECTS) == expected
+
+
+def test_routines_of_the_last_release_are_reported_only_if_they_have_changed(
+    postgres_url: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    journal.open(postgres_url).close()
+    current = sql(postgres_url, OBJECTS)
+    sql(postgres_url, f"DROP SCHEMA {postgres_url.rpartition('=')[2]} CASCADE")
+    RC3.load(postgres_url, tmp_path)
+    have_changed = sql(postgres_url, OBJECTS) != current
+
+    journal.open(postgres_url).close()
+
+    assert ("routines_outdated" in caplog.text) == have_changed
 
 
 @pytest.mark.parametrize("is_pooled", [False, True], ids=["direct", "pgbouncer"])

@@ -20,6 +20,7 @@ CHECKSUMS = {
     "v1.0.0rc2": "54ec15e44dace794bb666029f415b1a18c632cacef836467426a2cdd14df3dd7",
     "v1.0.0rc2-effects": "1a6352837be416e0e58eb759f4a2515075619da74f97b189ce96fb0d528d3e3b",
     "v1.0.0rc2-restore": "394c7f29f6be45e6ae15ffbd881d8e5e0c0cbef9ccb06bf6bbf07e940d31722c",
+    "v1.0.0rc3": "f93aa0684996639efbc361f51c599addb8a9b35bdf80a59b6cdd0e7fb7d635a0",
 }
 
 FIXTURES = [
