@@ -1,7 +1,8 @@
 """Version 1.x keeps what docs/reference/guarantees.md names, as stable_api.txt lists it.
 
 After an addition, run `python -m tests.support.stable_api`. A line of that file must never disappear, and may change
-only to gain an optional parameter that moves no positional one, or a last column of a view.
+only to gain an optional parameter that moves no positional one, or a last column of a view. Only a release candidate
+may still change a name.
 """
 
 import ast
