@@ -43,8 +43,10 @@ def main() -> int:
             violations = campaign.finish()
             if not campaign.has_filled_a_limit():
                 violations.append("the widest limit was never full, so it was not tested; run for longer")
-            if not campaign.has_recovered_with_both_apis():
-                violations.append("recover did not perform an effect through each API; run for longer")
+            for topic, counts in campaign.coverage().items():
+                missing = [case for case, count in counts.items() if count == 0]
+                if missing:
+                    violations.append(f"{topic}: {missing} did not occur; run for longer")
             print(campaign.summary())
             print("\n".join(violations) or "all checks hold", flush=True)
             if options.store == "postgres":

@@ -3,10 +3,13 @@
 from typing import Any, Final
 from unittest import mock
 
+import msgspec
+
 from journal import App, Found, NotPerformed
 from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
 from journal._core.log.tags.reading import TagSelection
+from journal._store import Row
 from tests.faults.chaos import ledger
 from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
 
@@ -36,6 +39,17 @@ def _reverse_the_effects(real: Any, event: Any) -> Any:
     return dict(reversed(real(event).items()))
 
 
+def _forget_earlier_attempts(real: Any, progress: Any, started: Any, error: Exception) -> Any:
+    record = msgspec.structs.replace(started.record, may_have_happened=False)
+    return real(progress, Row(b"", started.position, record), error)
+
+
+def _with_a_key_of_its_own(real: Any, *arguments: Any, **options: Any) -> Any:
+    if "key" in options:
+        options["once_per"] = options.pop("key")
+    return real(*arguments, **options)
+
+
 BUGS: Final = {
     "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
@@ -50,6 +64,8 @@ BUGS: Final = {
     "checkpoint lags behind its page": SERVICE_BUGS["checkpoint lags behind its page"]._replace(violation="read model"),
     "recover gets no effects": Bug(ledger, "effects_of", lambda *_: {}, "the cursor of recover has passed"),
     "recover gets its effects in reverse": Bug(ledger, "effects_of", _reverse_the_effects, "recover sent"),
+    "refusal is final at once": Bug(outcomes, "record_failure", _forget_earlier_attempts, "hides the charge"),
+    "key acts like once_per": Bug(App, "effect", _with_a_key_of_its_own, "transfer was duplicated"),
 }
 
 

@@ -183,9 +183,11 @@ class Campaign:
             raise self._load.raised
         with self.client.lock:
             cursor = self.client.ledger_cursor()
+            events = self.client.events()
+            debits = self.client.ledger_records(events)
             checks = self._checks()
             found = list(checks.violations())
-            found += checks.ledger_violations(self.client.events(), cursor)
+            found += checks.ledger_violations(events, cursor, debits)
             found += self.client.event_violations(is_final=is_final)
         for intent, verdict in self._archive.uncertain:
             if self.client.cause_of(intent, verdict) is None:
@@ -200,6 +202,8 @@ class Campaign:
         with self.client.lock:
             self.client.is_submitting = False
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.unfinished()))
+        # The ledger may still need the operator, and the client may still append.
+        _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self._stop_client()
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self.client.wait_for_read_model(SETTLE_SECONDS)
@@ -227,8 +231,21 @@ class Campaign:
         """Return whether the provider ever saw all slots of the widest limit in use."""
         return self._checks().times_full()["proof"] > 0
 
-    def has_recovered_with_both_apis(self) -> bool:
-        return all(self._checks().ledger_counts().values())
+    def coverage(self) -> dict[str, dict[str, int]]:
+        """Return how often each situation occurred that a long run must include."""
+        checks = self._checks()
+        logged = read_lines(self._directory / "events.jsonl")
+        timeouts = [event for event in logged if event["event"] == "ledger_timed_out"]
+        blocks = [event for event in logged if event["event"] == "ledger_block_left"]
+        busy_blocks = sum(checks.was_consuming(event["process"], event["left_at"]) for event in blocks)
+        return {
+            "ledger's effects": checks.ledger_counts(),
+            "timeouts": {"all": len(timeouts), "after an effect": sum(event["ran"] > 0 for event in timeouts)},
+            "blocks left": {"all": len(blocks), "during an effect": busy_blocks},
+            "ledger's refusals": checks.refusal_counts("ledger"),
+            "jobs' refusals": checks.refusal_counts("bill"),
+            "shared keys": checks.transfer_counts(),
+        }
 
     def _final_violations(self) -> list[str]:
         app = self.client.app
@@ -248,7 +265,9 @@ class Campaign:
             if event["event"] == "worker_failed" and not event["error"].startswith(OUTAGE_ERRORS):
                 found.append(f"a worker logged an error that no outage explains: {event}")
             if event["event"] == "ledger_failed":
-                found.append(f"recover raised an error that no outage explains: {event['error']}")
+                found.append(f"the ledger raised an error that no outage explains: {event['error']}")
+            if event["event"] == "recovery_stopped" and event["reason"] in ("conflict", "corrupt", "orphaned"):
+                found.append(f"the ledger stopped at {event['key']} with the reason {event['reason']}")
         return list(dict.fromkeys(found))  # Every call may raise the same error.
 
     def summary(self) -> str:
@@ -257,7 +276,6 @@ class Campaign:
         logged = read_lines(self._directory / "events.jsonl")
         events = Counter(event["event"] for event in logged)
         stops = Counter(event["reason"] for event in logged if event["event"] == "recovery_stopped")
-        recovered = self._checks().ledger_counts()
         behind = self._count_unrecovered(self.client.events())
         children = sum(key.endswith("/ship") for key in deliveries)
         causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
@@ -273,7 +291,8 @@ class Campaign:
             "coupons by winner": dict(Counter(event.data.id.rpartition("-")[2] for event in redeemed)),
             "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
-            "named recover": f"{sum(recovered.values())} effects: {recovered}, and {behind} events left",
+            **self.coverage(),
+            "ledger's backlog": behind,
             "stops of recover": dict(stops),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),

@@ -5,10 +5,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from journal import Committed
+from journal.values import EffectRecord
 from tests.faults.chaos import ledger, service
 from tests.faults.chaos.client import Client, Expectation
 from tests.faults.chaos.faults import Faults
-from tests.faults.chaos.provider import Entry
+from tests.faults.chaos.provider import DEBIT, Entry
 
 TOLERANCE_SECONDS = 0.001  # for rounding
 JITTER_SECONDS = 1
@@ -25,9 +26,12 @@ class Checks:
         self._attempts: dict[str, list[Entry]] = defaultdict(list)
         self.deliveries: dict[str, list[Entry]] = defaultdict(list)
         self._lines: dict[tuple[str, str], list[Entry]] = defaultdict(list)
+        self._debits: dict[str, list[Entry]] = defaultdict(list)
         for entry in entries:
             self._lines[entry.request.action, entry.request.text].append(entry)
             self._attempts[entry.request.key.partition("/")[0]].append(entry)
+            if entry.request.action == DEBIT:
+                self._debits[entry.request.key].append(entry)
             if entry.receipt is not None:
                 self.deliveries[entry.request.key].append(entry)
 
@@ -38,6 +42,7 @@ class Checks:
             yield from self._endings(job)
             yield from self._times(job)
         yield from self._order()
+        yield from self._refusals()
         yield from self._sweeps()
         yield from self._pauses()
         yield from self._retry_after()
@@ -107,11 +112,50 @@ class Checks:
             if not done or done[0].arrived_at > self._attempts[job.id][0].arrived_at:
                 yield f"{job.id} overtook {earlier.id}"
 
-    def ledger_violations(self, events: list[Committed], cursor: int) -> Iterator[str]:
-        """Check the effects of `recover`, apart from duplicates. `cursor` must be older than the provider's entries."""
+    def _refusals(self) -> Iterator[str]:
+        """Check the jobs' verdicts on their debits, and that only a fault makes anyone repeat a declined debit."""
+        for key, entries in self.deliveries.items():
+            name, _, action = key.partition("/")
+            if action == "verdict":
+                yield from self._verdict(f"{name}/{DEBIT}", entries[0].request.text)
+        for key, entries in self._debits.items():
+            attempts = sorted(entries, key=lambda entry: entry.request.started_at)
+            if len({entry.request.reference for entry in attempts}) > 1:
+                yield f"{key} was sent with several idempotency keys: {attempts}"
+            for first, second in itertools.pairwise(attempts):
+                if first.outcome == "declined" and not self._may_be_unrecorded(first, second.arrived_at):
+                    yield f"{key} was sent again after it was declined: {attempts}"
+
+    def _may_be_unrecorded(self, entry: Entry, until: float) -> bool:
+        pid, start = entry.request.pid, entry.request.started_at
+        return bool(self._faults.between(start, until, pid) or self._client.absences(pid, start, until))
+
+    def _verdict(self, key: str, phase: str) -> Iterator[str]:
+        """Compare the phase in which a debit has ended with what the provider did."""
+        attempts = self._debits.get(key, [])
+        was_declined = any(entry.outcome == "declined" for entry in attempts)
+        if phase == "accepted":
+            if key not in self.deliveries:
+                yield f"{key} was lost"
+        elif phase != "failed" or not was_declined:
+            yield f"{key} was given up as {phase}: {attempts}"
+        elif key in self.deliveries:
+            # If a failover has lost the first attempt, the journal has no reason to doubt the refusal.
+            is_excused = self._faults.lost_history(attempts[0].request.started_at, attempts[-1].arrived_at)
+            if not is_excused:
+                yield f"a refusal hides the charge of {key}: {attempts}"
+
+    def ledger_violations(
+        self, events: list[Committed], cursor: int, debits: dict[str, EffectRecord | None]
+    ) -> Iterator[str]:
+        """Check the ledger, apart from duplicates. Read `cursor` first, then `debits`, then the provider's entries."""
         positions = {key: event.position for event in events for key in ledger.effects_of(event)}
         for key, position in positions.items():
-            if position <= cursor and key not in self.deliveries:
+            if position > cursor:
+                continue
+            if record := debits.get(key):
+                yield from self._verdict(key, record.phase)
+            elif key in debits or key not in self.deliveries:
                 yield f"the cursor of recover has passed {key}, which never happened"
 
         predecessors = {later: earlier for earlier, later in itertools.pairwise(positions)}
@@ -119,18 +163,41 @@ class Checks:
         for entry in self._entries:
             request = entry.request
             earlier = predecessors.get(request.key)
-            is_early = earlier is not None and earlier not in done
+            is_early = earlier is not None and earlier not in done and request.text != ledger.REACTION
             # Events that a failover has lost can be stored again in another order.
             if is_early and not self._faults.lost_history(request.started_at, entry.arrived_at):
                 yield f"recover sent {request.key} before {earlier} had happened"
-            if entry.receipt is not None:
+            if entry.receipt is not None or entry.outcome == "declined":
                 done.add(request.key)
 
     def ledger_counts(self) -> dict[str, int]:
-        """Return how many effects `recover` has performed through each API."""
-        requests = [entries[0].request for entries in self.deliveries.values()]
-        counts = Counter(request.text for request in requests if request.action in (ledger.ENROL, ledger.POST))
-        return {api: counts[api] for api in ledger.APIS}
+        """Return how many effects the ledger has performed through each call of each API."""
+        counts = Counter(entries[0].request.text for entries in self.deliveries.values())
+        return {f"{api} {call}": counts[f"{api} {call}"] for api in ledger.APIS for call in ledger.CALLS}
+
+    def refusal_counts(self, sender: str) -> dict[str, int]:
+        """Return how many debits of the ledger or of a handler were declined after each kind of loss."""
+        counts: Counter[str] = Counter()
+        for key, entries in self._debits.items():
+            outcomes = {entry.outcome for entry in entries}
+            if key.startswith(sender) and "declined" in outcomes:
+                counts.update(outcomes)
+        return {"after a lost reply": counts["reply lost"], "after a lost request": counts["request lost"]}
+
+    def transfer_counts(self) -> dict[str, int]:
+        """Return how many of the transfers in the reactions' results each side has performed."""
+        keys = [key for job in self._client.jobs.values() for key in job.receipts if key.endswith(ledger.TRANSFER)]
+        senders = [entry.request.text for key in keys for entry in self.deliveries.get(key, [])]
+        own = senders.count(ledger.REACTION)
+        return {"sent by the reaction": own, "taken from the ledger": len(senders) - own}
+
+    def was_consuming(self, pid: int, at: float) -> bool:
+        """Return whether a worker's consumer was running an effect at a given time."""
+        return any(
+            entry.request.started_at <= at <= entry.answered_at
+            for entry in self._entries
+            if entry.request.pid == pid and entry.request.text.endswith("consumer")
+        )
 
     def _sweeps(self) -> Iterator[str]:
         """Check that each job of the schedule with `overlap=False` starts after the previous one's last effect."""
@@ -156,7 +223,8 @@ class Checks:
         """Check that a throttled call waits, unless a fault lost the answer or `resume` may have ended the delay."""
         throttled: dict[str, Entry] = {}
         pausable = ("ship", "stamp", "issue")  # The last two share a limit.
-        exempt = (*pausable, ledger.ENROL, ledger.POST)  # A call of `recover` does not know another one's delay.
+        # A call of `recover` that is already running does not know another one's delay.
+        exempt = (*pausable, ledger.ENROL, ledger.POST, ledger.TRANSFER)
         for entry in self._entries:
             request = entry.request
             earlier = throttled.pop(request.key, None)

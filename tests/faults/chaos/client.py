@@ -26,7 +26,7 @@ from journal.errors import (
 from journal.values import EffectRecord, JobInfo, LogEntry
 from tests.faults.chaos import coupons, ledger, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
-from tests.faults.chaos.provider import Provider
+from tests.faults.chaos.provider import DEBIT, Provider
 from tests.faults.chaos.service import Service, Site
 from tests.faults.crash.support.processes import Processes
 from tests.support.lines import read_lines
@@ -34,6 +34,7 @@ from tests.support.threads import TIMEOUT_SECONDS
 
 T = TypeVar("T")
 
+REFUSAL: Final = "a refusal followed a charge"
 POLL_SECONDS: Final = 1
 REPORT_SECONDS: Final = 5
 """How long a worker without faults may take to record an outcome that it knows. A later kill is no excuse."""
@@ -137,7 +138,7 @@ class Client:
             self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
             self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
-            self._deck += [self._posters, self._purchases, self._rebuild]
+            self._deck += [self._posters, self._purchases, self._rebuild, self._bill]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -189,6 +190,9 @@ class Client:
 
     def _order(self) -> None:
         self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))
+
+    def _bill(self) -> None:
+        self._submit("bill", ["verdict"])
 
     def _refund(self) -> None:
         self._submit("refund", ["restock", "goods", "postage"])
@@ -311,6 +315,7 @@ class Client:
             patiently(partial(self._update, job))
         for info in patiently(lambda: list(self.app.jobs(status="parked"))):
             patiently(partial(self._attend_to, info))
+        patiently(self._resolve_debits)
         self._agenda.enter(POLL_SECONDS, 0, self._poll)
 
     def _update(self, job: Expectation) -> None:
@@ -341,6 +346,11 @@ class Client:
     def ledger_cursor(self) -> int:
         return patiently(partial(self.app.journal.cursor, ledger.CURSOR))
 
+    def ledger_records(self, events: list[Committed]) -> dict[str, EffectRecord | None]:
+        """Return the journal's record of each debit of the ledger."""
+        keys = [key for event in events for key, action in ledger.effects_of(event).items() if action == DEBIT]
+        return {key: patiently(partial(self.app.journal.record, key)) for key in keys}
+
     # The operator
 
     def _rebuild(self) -> None:
@@ -364,8 +374,32 @@ class Client:
     def _resume(self, kind: Literal["handler", "effect"], name: str) -> None:
         patiently(partial(self._admin.resume, kind, name, actor="operator", reason="it is over"))
 
+    def _resolve_debits(self) -> None:
+        """Accept each charge that a lookup has found behind a refusal."""
+        for record in list(self.app.journal.effects(phase="uncertain")):
+            key = self._charged_and_declined(record.key)
+            if key is None:
+                continue
+            with contextlib.suppress(EffectConflictError):
+                self._admin.resolve(
+                    record.key, "as-found", actor="operator", reason=REFUSAL, expected_position=record.position
+                )
+                self.interventions.append((key, REFUSAL))
+
+    def _charged_and_declined(self, stored_key: object) -> str | None:
+        """Return the provider's key of an effect, if it is a debit that was both carried out and declined."""
+        names = [stored_key]
+        if isinstance(stored_key, tuple | list) and DEBIT in stored_key:  # One of its parts is the job's ID.
+            names = [f"{part}/{DEBIT}" for part in stored_key]
+        entries = [entry for entry in self._provider.entries if entry.request.key in names]
+        was_charged = any(entry.receipt for entry in entries)
+        was_declined = any(entry.outcome == "declined" for entry in entries)
+        return entries[0].request.key if was_charged and was_declined else None
+
     def _attend_to(self, info: JobInfo) -> None:
         """Resolve an effect from the provider's record, but only if no process can still report its outcome."""
+        if info.reason == "uncertain" and self._charged_and_declined(info.key):
+            return  # See `_resolve_debits`.
         if info.reason != "uncertain" or not isinstance(info.key, tuple) or "mail" not in info.key:
             self.parked_without_cause[info.id] = info
             return
@@ -403,6 +437,8 @@ class Client:
 
     def cause_of(self, intent: LogEntry, verdict: LogEntry) -> Fault | None:
         """Return the fault that made an attempt uncertain, even if its worker reported the outcome afterwards."""
+        if self._charged_and_declined(verdict.fields["key"]):
+            return Fault(REFUSAL, None, intent.at / 1e9, verdict.at / 1e9)
         pid, start, end = self._pid_of(intent.fields["owner"]), intent.at / 1e9, verdict.at / 1e9
         if self._was_unanswered(pid, start):
             return Fault("no answer from the provider", pid, start, end)

@@ -1,37 +1,56 @@
-"""The effects that `recover` runs outside of jobs, and the loop in which each worker calls it with the same name."""
+"""The effects that run outside of jobs. Each worker alternates between `recover` and `consumer`, under one name."""
 
 import asyncio
 import random
 import threading
+import time
 import traceback
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
-from journal import App, Committed, Intent, Settled
+from journal import App, Committed, Intent, Retry
 from journal.errors import JournalBusyError, JournalClosedError, JournalUnavailableError
+from tests.faults.chaos.provider import DEBIT, DeclinedError
 from tests.faults.chaos.purchases import Placed
 
 CURSOR: Final = "ledger"
 APIS: Final = ("sync", "async")
+CALLS: Final = ("recover", "recover with timeout", "consumer")
+REACTION: Final = "reaction"
+"""The text of a transfer that the reaction has sent."""
 ENROL: Final = "enrol"
 """The action that the provider deduplicates."""
 POST: Final = "post"
 """The action that has a lookup instead."""
+TRANSFER: Final = "transfer"
+"""The action that a reaction performs too, under the same key. The provider does not deduplicate it."""
 MAX_SLEEP: Final = 1.5
 """One grace period fits, but the wait for a silent worker may not."""
 POLL_SECONDS_MAX: Final = 1
+TIMEOUT_SECONDS: Final = 0.2
+"""Shorter than most events take."""
+BLOCK_SECONDS_MAX: Final = 1
+RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
+
+
+def key_of(event: Committed, action: str) -> str:
+    """Return the key by which the provider's record knows an effect."""
+    return f"ledger-{event.data.id}/{action}"
 
 
 def effects_of(event: Committed) -> dict[str, str]:
     """Return the key and the action of each effect that an event must cause, in order."""
     if not isinstance(event.data, Placed):
         return {}
-    return {f"ledger-{event.data.id}/{action}": action for action in (ENROL, POST)}
+    actions = [ENROL, POST, TRANSFER]
+    if event.data.id.endswith("-0"):  # A refusal holds up the cursor for seconds, so only some orders risk one.
+        actions.append(DEBIT)
+    return {key_of(event, action): action for action in actions}
 
 
 class Ledger:
-    """Posts the orders to the provider. The text of each request names the API that has sent it."""
+    """Posts the orders to the provider. The text of each request names the API and the call that have sent it."""
 
     def __init__(
         self, app: App, send: Callable[..., str], look_up: Callable[[], str], log: Callable[..., None]
@@ -43,11 +62,11 @@ class Ledger:
         self._log = log
 
     def run(self) -> None:
-        """Call `recover` until `is_stopping` is set. Closing the app ends the last call."""
+        """Make random calls until `is_stopping` is set. Closing the app ends the last call."""
         with asyncio.Runner() as runner:
             while not self.is_stopping.is_set():
                 try:
-                    self._recover(runner)
+                    self._make_call(runner)
                 except (JournalUnavailableError, JournalBusyError):
                     pass
                 except Exception as error:
@@ -56,35 +75,58 @@ class Ledger:
                         self._log("ledger_failed", error=traceback.format_exc())
                 self.is_stopping.wait(random.uniform(0, POLL_SECONDS_MAX))
 
-    def _recover(self, runner: asyncio.Runner) -> Settled:
+    def _make_call(self, runner: asyncio.Runner) -> None:
+        api = random.choice(APIS)
+        call = random.choice(CALLS)
         # Without `stream`, the calls also pass over the records of jobs, which retention deletes meanwhile.
-        if random.choice(APIS) == "sync":
-            return self._app.journal.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=MAX_SLEEP)
-        return runner.run(
-            self._app.journal_async.recover(CURSOR, intents=self._async_intents, start="beginning", max_sleep=MAX_SLEEP)
-        )
+        options: dict[str, Any] = {"intents": partial(self._intents, api, call), "start": "beginning"}
+        if call == "consumer":
+            left_at = self._consume(options) if api == "sync" else runner.run(self._consume_async(options))
+            self._log("ledger_block_left", left_at=left_at)
+            return
 
-    def _intents(self, event: Committed) -> list[Intent]:
-        return [
-            Intent(
-                key,
-                run=partial(self._send, action, key, "sync", is_idempotent=action == ENROL),
-                reconcile=None if action == ENROL else self._reconcile,
-                idempotent="forever" if action == ENROL else False,
-            )
-            for key, action in effects_of(event).items()
-        ]
+        options["max_sleep"] = MAX_SLEEP
+        if call == "recover with timeout":
+            options["timeout"] = TIMEOUT_SECONDS
+        if api == "sync":
+            settled = self._app.journal.recover(CURSOR, **options)
+        else:
+            settled = runner.run(self._app.journal_async.recover(CURSOR, **options))
+        if settled.stopped is not None and settled.stopped.reason == "timeout":
+            self._log("ledger_timed_out", ran=settled.ran)
 
-    def _async_intents(self, event: Committed) -> list[Intent]:
-        return [
-            Intent(
-                key,
-                run=partial(asyncio.to_thread, self._send, action, key, "async", is_idempotent=action == ENROL),
-                reconcile=None if action == ENROL else self._reconcile_async,
-                idempotent="forever" if action == ENROL else False,
+    def _consume(self, options: dict[str, Any]) -> float:
+        """Stay in a consumer's block for a moment, and return the time at which its body ended."""
+        with self._app.journal.consumer(CURSOR, retry=RETRY, **options) as ended:
+            left_at = self._linger()
+        ended.result()  # During a fault, the consumer can outlast its block, and its name is taken until it ends.
+        return left_at
+
+    async def _consume_async(self, options: dict[str, Any]) -> float:
+        async with self._app.journal_async.consumer(CURSOR, retry=RETRY, **options) as ended:
+            left_at = await asyncio.to_thread(self._linger)
+        await ended
+        return left_at
+
+    def _linger(self) -> float:
+        self.is_stopping.wait(random.uniform(0, BLOCK_SECONDS_MAX))
+        return time.time()
+
+    def _intents(self, api: str, call: str, event: Committed) -> list[Intent]:
+        reconcile = self._reconcile if api == "sync" else self._reconcile_async
+        intents = []
+        for key, action in effects_of(event).items():
+            is_idempotent = action in (ENROL, DEBIT)
+            send = partial(self._send, action, key, f"{api} {call}", is_idempotent=is_idempotent)
+            intent = Intent(
+                event.effect_key(TRANSFER) if action == TRANSFER else key,
+                run=send if api == "sync" else partial(asyncio.to_thread, send),
+                reconcile=None if action == ENROL else reconcile,
+                idempotent="forever" if is_idempotent else False,
+                permanent=DeclinedError,
             )
-            for key, action in effects_of(event).items()
-        ]
+            intents.append(intent)
+        return intents
 
     def _reconcile(self, _signal: object) -> str:
         return self._look_up()

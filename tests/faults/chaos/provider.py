@@ -1,15 +1,18 @@
 """The provider of all effects: a TCP server that keeps its own record, and that is slow and fails at random."""
 
+import itertools
 import random
 import socket
 import socketserver
 import threading
 import time
+from collections import defaultdict
+from collections.abc import Iterator
 from typing import Final, Literal
 
 import msgspec
 
-Outcome = Literal["answered", "reply lost", "request lost", "refused", "throttled", "too late"]
+Outcome = Literal["answered", "reply lost", "request lost", "refused", "throttled", "too late", "declined"]
 
 WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request lost": 3, "refused": 7, "throttled": 1}
 UNRELIABLE: Final[dict[Outcome, int]] = {"answered": 50, "reply lost": 25, "request lost": 25}
@@ -17,6 +20,14 @@ LATENCY_SECONDS_MAX: Final = 0.2
 """The longest delay in each direction. A request can thus arrive after its sender has died."""
 WORK_SECONDS: Final = {"proof": 0.4}
 """Delays the answers to some actions, so that their calls overlap even on a busy machine."""
+DEBIT: Final = "debit"
+"""The action whose every repetition is declined, before the provider looks at the idempotency key."""
+FIRST_DEBITS: Final[tuple[Outcome, ...]] = ("reply lost", "request lost", "answered")
+"""The outcomes of the first requests for debits, in turn."""
+
+
+class DeclinedError(Exception):
+    """A permanent refusal."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -73,6 +84,8 @@ class Provider(socketserver.ThreadingTCPServer):
         self._rng = rng
         self._weights = weights
         self._receipts: dict[str, str] = {}
+        self._debits: set[str] = set()
+        self._first_debits: dict[str, Iterator[Outcome]] = defaultdict(lambda: itertools.cycle(FIRST_DEBITS))
         self._lock = threading.Lock()
         threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
 
@@ -96,6 +109,8 @@ class Provider(socketserver.ThreadingTCPServer):
             (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
             if time.time() >= request.expires_at:
                 outcome = "too late"
+            elif request.action == DEBIT:
+                outcome = self._decide_debit(request.key)
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
             answered_at += WORK_SECONDS.get(request.action, 0)
             if request.action != "lookup":
@@ -104,6 +119,13 @@ class Provider(socketserver.ThreadingTCPServer):
             reply = Reply(outcome, self._receipts.get(request.reference))
         time.sleep(max(answered_at - time.time(), 0))
         return reply
+
+    def _decide_debit(self, key: str) -> Outcome:
+        if key in self._debits:
+            return "declined"
+        self._debits.add(key)
+        sender = key.partition("-")[0]  # The jobs and the ledger each get every outcome.
+        return next(self._first_debits[sender])
 
     def _carry_out(self, request: Request) -> str | None:
         if request.is_idempotent and request.reference in self._receipts:

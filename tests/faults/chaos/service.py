@@ -17,11 +17,12 @@ from unittest import mock
 
 from journal import App, Cancelled, Committed, JobCancelledError, NotPerformed, Retry, RetryAfter, current_attempt
 from journal._runtime.handle import import_postgres
+from journal.errors import EffectFailedError
 from journal.values import JobInfo
 from tests.faults.chaos import coupons, purchases
 from tests.faults.chaos.bugs import plant
-from tests.faults.chaos.ledger import Ledger
-from tests.faults.chaos.provider import Request, ask
+from tests.faults.chaos.ledger import REACTION, TRANSFER, Ledger, key_of
+from tests.faults.chaos.provider import DEBIT, DeclinedError, Request, ask
 from tests.faults.crash.support.processes import send_to_parent
 from tests.support import stock
 from tests.support.lines import append_line
@@ -90,6 +91,8 @@ def send(port: int, action: str, key: str, text: str, *, is_idempotent: bool = F
     reply = ask(port, request)
     if reply.outcome == "throttled":
         raise RetryAfter(RETRY_AFTER)
+    if reply.outcome == "declined":
+        raise DeclinedError("the customer has left")
     if reply.outcome in ("refused", "too late"):
         raise NotPerformed(reply.outcome)
     if reply.outcome != "answered":
@@ -167,6 +170,7 @@ class Service:
         app, port, charge = self.app, self._port, self._charge
         reserve = self._effect("reserve", idempotent="forever")
         mail = self._effect("mail")
+        debit = self._effect(DEBIT, has_lookup=True, idempotent="forever", permanent=DeclinedError)
         greetings = {f"greet-{n}": self._effect(f"greet-{n}", has_lookup=True) for n in range(self._release)}
 
         @app.step(retry=RETRY)
@@ -210,6 +214,15 @@ class Service:
         @self._handler()
         def expense(name: str) -> Receipts:
             return charge(f"{name}/charge", app.wait_for("approval", timeout=APPROVAL_TIMEOUT, default="expired"))
+
+        @self._handler()
+        def bill(name: str) -> Receipts:
+            """Tell the provider how the debit has ended, so that the checks know it after the job has expired."""
+            try:
+                receipts = debit(f"{name}/{DEBIT}")
+            except EffectFailedError:
+                return charge(f"{name}/verdict", "failed")
+            return receipts | charge(f"{name}/verdict", "accepted")
 
         @self._handler(ordered_by=account_of)
         def booking(name: str) -> Receipts:
@@ -340,6 +353,13 @@ class Service:
     def _declare_reactions(self) -> None:
         app, charge = self.app, self._charge
 
+        @app.effect(key=lambda event: event.effect_key(TRANSFER), retry=RETRY)
+        def transfer(event: Committed[purchases.Placed]) -> str:
+            """Compete with the ledger for the same effect."""
+            return send(self._port, TRANSFER, key_of(event, TRANSFER), REACTION)
+
+        transfer.reconcile(lambda: look_up(self._port))
+
         @self._handler(purchases.Placed)
         def purchase(event: Committed[purchases.Placed]) -> Receipts:
             name = event.data.id
@@ -351,6 +371,7 @@ class Service:
                 app.journal.execute(stock.restock, name)
             app.sleep("before-charge", SLEEP)
             receipts = charge(f"{name}/charge")
+            receipts[key_of(event, TRANSFER)] = transfer(event)
             app.journal.execute(purchases.pay, name)
             fail_sometimes()
             return receipts
@@ -373,7 +394,7 @@ def tick_id(at: datetime) -> str:
 
 
 def work(site: Site, host: str, release: int, bug: str | None) -> None:
-    """Run a worker, and call `recover` beside it, until SIGTERM."""
+    """Run a worker, and the ledger beside it, until SIGTERM."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     send_to_parent("started")
     if bug is not None:
