@@ -16,7 +16,8 @@ from tests.faults.chaos.purchases import Placed
 
 CURSOR: Final = "ledger"
 APIS: Final = ("sync", "async")
-CALLS: Final = ("recover", "recover with timeout", "consumer")
+CALLS: Final = {"recover": 1, "recover with timeout": 4, "consumer": 2}
+"""The weight of each call. A plain `recover` is rare, because it leaves no work for the others."""
 REACTION: Final = "reaction"
 """The text of a transfer that the reaction has sent."""
 ENROL: Final = "enrol"
@@ -28,8 +29,8 @@ TRANSFER: Final = "transfer"
 MAX_SLEEP: Final = 1.5
 """One grace period fits, but the wait for a silent worker may not."""
 POLL_SECONDS_MAX: Final = 1
-TIMEOUT_SECONDS: Final = 0.2
-"""Shorter than most events take."""
+TIMEOUT_SECONDS: Final = (0.2, 0.6, 1)
+"""Most should pass during an event. On a busy machine, the shortest can pass before the first one."""
 BLOCK_SECONDS_MAX: Final = 1
 RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
 
@@ -77,7 +78,7 @@ class Ledger:
 
     def _make_call(self, runner: asyncio.Runner) -> None:
         api = random.choice(APIS)
-        call = random.choice(CALLS)
+        (call,) = random.choices(list(CALLS), list(CALLS.values()))
         # Without `stream`, the calls also pass over the records of jobs, which retention deletes meanwhile.
         options: dict[str, Any] = {"intents": partial(self._intents, api, call), "start": "beginning"}
         if call == "consumer":
@@ -87,7 +88,7 @@ class Ledger:
 
         options["max_sleep"] = MAX_SLEEP
         if call == "recover with timeout":
-            options["timeout"] = TIMEOUT_SECONDS
+            options["timeout"] = random.choice(TIMEOUT_SECONDS)
         if api == "sync":
             settled = self._app.journal.recover(CURSOR, **options)
         else:
