@@ -42,5 +42,5 @@ def test_command_loads_no_other_command(tmp_path: Path) -> None:
 
     modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
 
-    assert below("journal.cli", modules) == {"app", "common", "progress", "tables", "verify"}
+    assert below("journal.cli", modules) == {"app", "common", "operator_log", "progress", "tables", "verify"}
     assert "journal.app" not in modules
