@@ -35,6 +35,8 @@ elif sys.platform != "win32":
     _FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, length, pid
 
 _FILE_LOCK_OFFSET: Final = 1 << 61
+_HOLDER_READS_MAX: Final = 3
+"""Linux lists the locks a page at a time, and can leave one out if others are released between two pages."""
 
 
 if sys.platform == "win32":
@@ -183,7 +185,11 @@ class Semaphore:
 
 def lock_holder(status: os.stat_result) -> int | None:
     """Return the PID that holds the `FileLock` or `DirectoryLock` of a file, if it is visible."""
-    return next(iter(_lock_holders("FLOCK", "WRITE", f":{status.st_ino}")), None)
+    for _ in range(_HOLDER_READS_MAX):
+        holders = _lock_holders("FLOCK", "WRITE", f":{status.st_ino}")
+        if holders:
+            return holders[0]
+    return None
 
 
 def first_byte_holder(path: str, mode: int) -> int | None:
