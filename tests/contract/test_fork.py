@@ -1,5 +1,7 @@
 """Using a journal across `os.fork()`."""
 
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -46,3 +48,24 @@ def test_fork_during_commits_does_not_deadlock(start_peer: Callable[..., Peer]) 
     assert message["operations"] == list(range(20))
     assert message["is_whole"]
     peer.finish()
+
+
+def test_forked_child_leaves_a_consumer_block_without_waiting(path: Path) -> None:
+    program = """if True:
+        import journal, os, signal, sys, warnings
+        from journal._core.consumers import control
+
+        control._STOP_SECONDS = 3600
+        warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
+        with journal.open(sys.argv[1]) as j:
+            with j.consumer("mail", intents=lambda event: [], start="beginning"):
+                is_child = os.fork() == 0
+                if is_child:
+                    signal.alarm(20)  # A child that hangs must not outlive the test.
+            if is_child:
+                os._exit(0)
+        _, status = os.wait()
+        sys.exit(os.waitstatus_to_exitcode(status))
+    """
+
+    subprocess.run([sys.executable, "-c", program, path], check=True, timeout=50)

@@ -1,5 +1,7 @@
 """`RetryAfter` from an intent, in `recover` and `consume`."""
 
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -12,9 +14,10 @@ import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
 from journal.admin import Admin
 from journal.testing import ManualClock
+from tests.support.postgres import connect
 from tests.support.receipts import status_of, wait_until_stuck
 from tests.support.stubs import START, Boom, Stub, raising
-from tests.support.threads import BackgroundCall, wait_until
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 Open = Callable[..., Journal]
 
@@ -247,3 +250,75 @@ def test_clean_stop_ends_the_wait_of_a_new_owner_and_keeps_the_delay(tmp_path: P
         assert consumer.done()
         assert j.recover("receipts", intents=mailer.intents).stopped
     assert len(mailer.called_at) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_named_recover_drains_the_outbox_during_the_delay(empty_postgres_journal: str) -> None:
+    mailer = Mailer(3600)
+    with journal.open(empty_postgres_journal) as j:
+        j.append("orders", 1, op_id="1")
+        j.recover("receipts", intents=mailer.intents)
+        with connect(empty_postgres_journal) as connection, connection.transaction():
+            j.enqueue(connection, "orders", 2, op_id="2")
+
+        j.recover("receipts", intents=mailer.intents)
+
+        assert j.find("orders", "2") is not None
+    assert len(mailer.called_at) == 1
+
+
+@pytest.mark.slow
+def test_call_that_only_waits_for_another_attempt_keeps_the_delay(tmp_path: Path) -> None:
+    program = """if True:
+        import journal, sys
+
+        def send():
+            print(flush=True)
+            sys.stdin.read()
+            raise journal.NotPerformed("down")
+
+        with journal.open(sys.argv[1]) as j:
+            j.recover(0, intents=lambda _: [journal.Intent("mail", send, idempotent=False)])
+    """
+    command = [sys.executable, "-c", program, str(tmp_path)]
+    with journal.open(tmp_path, wait_timeout=0.05) as j:
+        j.append("orders", 1, op_id="1")
+        throttled = [Intent("mail", provider := Stub(RetryAfter(3600)), idempotent=False)]
+        slow_intents = BlockingStub(throttled)
+        waiting = BackgroundCall(lambda: j.recover("receipts", intents=slow_intents))
+        slow_intents.wait_until_entered()  # This call has started before the delay.
+        j.recover("receipts", intents=lambda _: throttled)
+
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            assert process.stdout
+            assert process.stdout.readline()
+            slow_intents.open()
+            stop = waiting.result().stopped
+        j.recover("receipts", intents=lambda _: throttled)
+
+    assert stop is not None
+    assert (stop.reason, len(provider.calls)) == ("in_flight", 1)
+
+
+@pytest.mark.slow
+def test_consumer_whose_processes_die_is_not_crashing_during_the_delay(tmp_path: Path) -> None:
+    clock = ManualClock()
+    program = f"""if True:
+        import journal, journal.admin, os, sys, time
+        j = journal.open(sys.argv[1], clock=lambda: {clock()})
+        with j.consumer("receipts", intents=lambda event: os._exit(1)):
+            while not journal.admin.Admin(j).status().cursors[0].is_running:
+                time.sleep(0.01)
+            os._exit(0)
+    """
+    with journal.open(tmp_path, clock=clock) as j:
+        j.append("orders", 1, op_id="1")
+        j.recover("receipts", intents=Mailer(3600).intents)
+        for _ in range(5):
+            subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=30)
+
+        clock.advance(3599)
+
+        status = status_of(j)
+        assert (status.reason, status.is_stuck) == ("failed", False)
