@@ -208,4 +208,5 @@ def test_interrupted_open_vacuum_or_close_leaves_no_lock(open_store: OpenStore, 
             assert commit(store, Write(rows=[(CURSORS + b"a", None)]), timeout=0) == [Receipt]
         assert names(path) == JOURNAL_FILES
 
-    assert BackgroundCall(lambda: interrupt_each_line(module, run)).result()
+    # Each line gets its own timeout, because all of them together can take a minute on a busy machine.
+    assert interrupt_each_line(module, lambda interrupt: BackgroundCall(lambda: run(interrupt)).result())
