@@ -411,6 +411,19 @@ def test_logs_without_info_lines_confirm_nothing(intent: str) -> None:
     assert (result.exit_code, "no info lines" in result.stderr, is_confirmed()) == (2, True, False)
 
 
+@pytest.mark.usefixtures("intent")
+def test_logs_from_after_the_restore_confirm_nothing_without_the_old_ones() -> None:
+    new_log = Path("new.log")
+    with journal.open("copy", logger=json_logger(new_log)) as j:
+        j.append("orders", "a repeated request", op_id="17")
+
+    result = run(*CONFIRM, "--logs", new_log)
+
+    assert (result.exit_code, "from before the restore" in result.stderr, is_confirmed()) == (2, True, False)
+    run_json(*CONFIRM, "--logs", new_log, LOG)
+    assert isinstance(call("mail-17"), journal.Uncertain)
+
+
 def test_forged_line_does_not_make_an_effect_count_as_done(intent: str) -> None:
     LOG.write_text(intent.replace("effect_intended", "effect_accepted").replace("mail-17", "forged"))
     run_json(*CONFIRM, "--logs", LOG)
