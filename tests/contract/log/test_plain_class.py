@@ -25,6 +25,7 @@ NOTE = (str, "")
 Deposited = dataclass("Deposited", cents=int)
 Noted = dataclass("Deposited", cents=int, note=NOTE)
 Withdrawn = dataclass("Withdrawn", cents=int)
+AS_DEPOSIT = {None: lambda old: Noted(**old)}
 
 
 def store(open_journal: Open, *events: Any) -> None:
@@ -190,6 +191,39 @@ def test_one_start_with_warn_overrules_the_refusal(open_journal: Open, caplog: p
 
     assert "read as Withdrawn" in caplog.text
     open_journal(events=Noted | Withdrawn)
+
+
+def test_removing_a_needed_upcast_is_refused_until_it_is_overruled(open_journal: Open) -> None:
+    store(open_journal, Deposited(cents=5))
+    open_journal(events=Noted | Withdrawn, upcast=AS_DEPOSIT).close()
+
+    refusal(open_journal, "read as Withdrawn", events=Noted | Withdrawn)
+
+    open_journal(events=Noted | Withdrawn, check_types="warn").close()
+    open_journal(events=Noted | Withdrawn)
+
+
+def test_upcast_may_be_removed_once_its_events_are_deleted(open_journal: Open) -> None:
+    store(open_journal, Deposited(cents=5))
+    with open_journal(events=Noted | Withdrawn, upcast=AS_DEPOSIT) as j:
+        (old,) = j.read()
+        j.compact(old.stream, old.position)
+
+    open_journal(events=Noted | Withdrawn)
+
+
+@pytest.mark.parametrize("added", [{}, {"note": NOTE}])
+def test_rollback_to_a_release_without_the_upcast_starts(open_journal: Open, added: dict[str, Any]) -> None:
+    store(open_journal, Deposited(cents=5))
+    credited = dataclass("Credited", cents=int)
+    closed = dataclass("Closed", reason=str)
+    open_journal(events=credited | closed, check_types="warn").close()
+    changed = dataclass("Credited", cents=int, **added)
+    open_journal(events=changed | closed, upcast={None: lambda old: changed(**old)}).close()
+
+    j = open_journal(events=credited | closed)
+
+    assert [each.data for each in j.read()] == [credited(cents=5)]
 
 
 def test_class_that_has_stored_no_event_is_not_refused(open_journal: Open) -> None:
