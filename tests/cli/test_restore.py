@@ -424,6 +424,21 @@ def test_logs_from_after_the_restore_confirm_nothing_without_the_old_ones() -> N
     assert isinstance(call("mail-17"), journal.Uncertain)
 
 
+@pytest.mark.usefixtures("intent")
+def test_line_that_the_service_logs_during_the_confirmation_is_not_taken_for_an_old_one() -> None:
+    rotated_log, new_log = Path("rotated.log"), Path("new.log")
+    with journal.open("copy", logger=json_logger(rotated_log)) as j:
+        j.append("orders", "a repeated request", op_id="17")
+
+    with journal.open("copy", logger=json_logger(new_log)) as j:
+
+        def serve_request(_file: Path, _done: int) -> None:
+            j.append("orders", "a repeated request", op_id="18")
+
+        with pytest.raises(ValueError, match="from before the restore"):
+            Admin(j).confirm_restored(logs=[rotated_log, new_log], on_progress=serve_request, **SIGNED)
+
+
 def test_forged_line_does_not_make_an_effect_count_as_done(intent: str) -> None:
     LOG.write_text(intent.replace("effect_intended", "effect_accepted").replace("mail-17", "forged"))
     run_json(*CONFIRM, "--logs", LOG)
