@@ -11,7 +11,7 @@ import ctypes
 import os
 import struct
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -185,11 +185,7 @@ class Semaphore:
 
 def lock_holder(status: os.stat_result) -> int | None:
     """Return the PID that holds the `FileLock` or `DirectoryLock` of a file, if it is visible."""
-    for _ in range(_HOLDER_READS_MAX):
-        holders = _lock_holders("FLOCK", "WRITE", f":{status.st_ino}")
-        if holders:
-            return holders[0]
-    return None
+    return next(_lock_holders("FLOCK", "WRITE", f":{status.st_ino}"), None)
 
 
 def first_byte_holder(path: str, mode: int) -> int | None:
@@ -204,9 +200,11 @@ def first_byte_holder(path: str, mode: int) -> int | None:
     return None
 
 
-def _lock_holders(kind: str, access: str, file: str) -> list[int]:
-    return [
-        int(fields[4])
-        for fields in map(str.split, system.read_proc("locks").splitlines())
-        if (fields[1], fields[3], fields[6]) == (kind, access, "0") and fields[5].endswith(file) and fields[4] != "0"
-    ]
+def _lock_holders(kind: str, access: str, file: str) -> Iterator[int]:
+    """Yield the PIDs that lock the start of a file. The list is read several times, so they can repeat."""
+    for _ in range(_HOLDER_READS_MAX):
+        for line in system.read_proc("locks").splitlines():
+            fields = line.split()
+            is_match = (fields[1], fields[3], fields[6]) == (kind, access, "0") and fields[5].endswith(file)
+            if is_match and fields[4] != "0":
+                yield int(fields[4])

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Journal
+from journal._support import system
 from journal.errors import JournalBusyError, JournalUsageError
 from tests.support.journals import accept, data_file, leave_failed, leave_uncertain, phases
 from tests.support.peer import Peer
@@ -110,6 +111,22 @@ def test_iterator_survives_replacement(j: Journal, replace_file: Callable[[Journ
     replace_file(j)
 
     assert [first, *reading] == list(j.read())
+
+
+@pytest.mark.slow
+def test_error_names_a_process_that_linux_omits_once_from_its_locks(
+    j: Journal, start_peer: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer = start_peer("hold", readonly=False)
+    peer.expect("opened")
+    read_proc = system.read_proc
+    first_answers = {"locks": ""}
+    monkeypatch.setattr(system, "read_proc", lambda name: first_answers.pop(name, read_proc(name)))
+
+    with pytest.raises(JournalBusyError) as caught:
+        j.vacuum()
+
+    assert caught.value.pid == peer.pid
 
 
 @pytest.mark.slow
