@@ -21,6 +21,7 @@ CHECKSUMS = {
     "v1.0.0rc2-effects": "1a6352837be416e0e58eb759f4a2515075619da74f97b189ce96fb0d528d3e3b",
     "v1.0.0rc2-restore": "394c7f29f6be45e6ae15ffbd881d8e5e0c0cbef9ccb06bf6bbf07e940d31722c",
     "v1.0.0rc3": "f93aa0684996639efbc361f51c599addb8a9b35bdf80a59b6cdd0e7fb7d635a0",
+    "v1.0.0rc3-upcasts": "26f8d628526d1b3964dd9d4317ceafba6f981c4f8d4bdef0c056671d58c4944e",
 }
 
 FIXTURES = [
