@@ -1,19 +1,21 @@
 """Loading the journals that releases have left. See tests/integration/releases/README.md."""
 
-import gzip
 import hashlib
 import json
+import os
 import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import journal
 from journal.testing import ManualClock
 from tests.support import postgres
 
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
+RELEASE_NAMES = sorted({archive.parent.name for archive in RELEASES.glob("v*/*.zip")})
 STORES = ("lmdb", "postgres")
 SCHEMA = "release_fixture"
 
@@ -26,15 +28,15 @@ class Fixture:
     name: str
     store: str
 
-    @property
-    def directory(self) -> Path:
-        return RELEASES / self.release / self.store / self.name
-
     def read(self, name: str) -> bytes:
-        return gzip.decompress((self.directory / f"{name}.gz").read_bytes())
+        with ZipFile(archive_path(self.release, self.store)) as archive:
+            return archive.read(f"{self.name}/{name}")
 
     def write(self, name: str, content: bytes) -> None:
-        (self.directory / f"{name}.gz").write_bytes(gzip.compress(content, mtime=0))
+        member = ZipInfo(f"{self.name}/{name}")  # It has a fixed date.
+        with ZipFile(archive_path(self.release, self.store), "a") as archive:
+            assert member.filename not in archive.namelist(), "a fixture is never written again"
+            archive.writestr(member, content, ZIP_DEFLATED)
 
     def report(self) -> Any:
         """Return what the release itself reported when it finished the work."""
@@ -56,23 +58,39 @@ class Fixture:
         elif self.store == "lmdb":
             self.unpack(Path(location))
         else:
-            schema = location.rpartition("schema=")[2]
-            postgres.sql(location, self.read("dump.sql").decode().replace(SCHEMA, schema))
-            # A loaded dump counts as a restore, which an upgrade in place is not.
-            postgres.sql(location, "UPDATE header SET (object_ids, system_id, timeline) = (NULL, NULL, NULL)")
-            # Only its own host could see that the killed process has ended. Owners also expire by the server's clock.
-            postgres.sql(location, "UPDATE heartbeats SET (opened_at, seen_at, ended_at) = (now(), now(), now())")
+            load_dump(self.read("dump.sql"), location)
+
+
+def archive_path(release: str, store: str) -> Path:
+    return RELEASES / release / f"{store}.zip"
+
+
+def fixtures_of(release: str, store: str) -> list[Fixture]:
+    with ZipFile(archive_path(release, store)) as archive:
+        names = {member.partition("/")[0] for member in archive.namelist()}
+    return [Fixture(release, name, store) for name in sorted(names)]
+
+
+def load_dump(dump: bytes, url: str) -> None:
+    """Create a journal from a dump, as if its process had just ended."""
+    schema = url.rpartition("schema=")[2]
+    postgres.sql(url, dump.decode().replace(SCHEMA, schema))
+    # A loaded dump counts as a restore, which an upgrade in place is not.
+    postgres.sql(url, "UPDATE header SET (object_ids, system_id, timeline) = (NULL, NULL, NULL)")
+    # Only its own host could see that the killed process has ended. Owners also expire by the server's clock.
+    postgres.sql(url, "UPDATE heartbeats SET (opened_at, seen_at, ended_at) = (now(), now(), now())")
 
 
 def run_program(program: Path, action: str, name: str, location: str, work: Path) -> None:
     command = [sys.executable, str(program / "main.py"), action, name, location]
-    done = subprocess.run(command, cwd=work, capture_output=True, text=True, check=False, timeout=240)
+    environment = os.environ | {"TMPDIR": str(work)}  # A restore to PostgreSQL stores the path of a temporary copy.
+    done = subprocess.run(command, cwd=work, env=environment, capture_output=True, text=True, check=False, timeout=240)
     assert done.returncode == (-9 if action == "start" else 0), done.stdout + done.stderr
 
 
 def checksum(release: str) -> str:
     """Return a hash of the names and contents of a release's files."""
     root = RELEASES / release
-    files = {path.relative_to(root).as_posix(): path for path in root.rglob("*") if path.suffix in (".py", ".gz")}
+    files = {path.relative_to(root).as_posix(): path for path in root.rglob("*") if path.suffix in (".py", ".zip")}
     lines = [f"{hashlib.sha256(files[name].read_bytes()).hexdigest()}  {name}\n" for name in sorted(files)]
     return hashlib.sha256("".join(lines).encode()).hexdigest()

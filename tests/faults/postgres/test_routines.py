@@ -1,6 +1,7 @@
 """`journal store migrate` replaces the routines and views that an earlier release has installed."""
 
 import contextlib
+import gzip
 import hashlib
 import re
 import threading
@@ -16,16 +17,15 @@ from journal._runtime.handle import import_postgres
 from tests.faults.postgres.audit import wait_for_row
 from tests.faults.postgres.network import pgbouncer
 from tests.support.cli import run, run_json
+from tests.support.golden import DATA
 from tests.support.postgres import Cluster, connect, sql, with_schema
 from tests.support.provider import FileProvider
-from tests.support.releases import Fixture
+from tests.support.releases import Fixture, load_dump
 from tests.support.threads import wait_until
 
 HASHES = {7: "acf85c734b733e96"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
-RC1 = Fixture("v1.0", "events", "postgres")
-RC2 = Fixture("v1.0.0rc2", "upcasts", "postgres")
 RC3 = Fixture("v1.0.0rc3", "defaults", "postgres")
 
 OBJECTS = """
@@ -41,6 +41,10 @@ OBJECTS = """
 Migrate = Callable[[str], None]
 
 
+def load_old_journal(url: str, release: str = "rc2") -> None:
+    load_dump(gzip.decompress((DATA / f"routines-{release}.sql.gz").read_bytes()), url)
+
+
 def run_command(url: str) -> None:
     result = run("store", "migrate", url)
     assert result.exit_code == 0, result.output
@@ -54,8 +58,8 @@ in_both_ways = pytest.mark.parametrize("migrate", [run_command, run_script])
 
 
 @pytest.fixture
-def old_url(postgres_url: str, tmp_path: Path) -> str:
-    RC2.load(postgres_url, tmp_path)
+def old_url(postgres_url: str) -> str:
+    load_old_journal(postgres_url)
     return postgres_url
 
 
@@ -105,14 +109,14 @@ def test_version_of_the_routines_matches_their_hash(postgres_url: str) -> None:
 
 
 @in_both_ways
-@pytest.mark.parametrize("fixture", [RC1, RC2], ids=["rc1", "rc2"])
+@pytest.mark.parametrize("release", ["rc1", "rc2"])
 def test_migrated_routines_and_views_equal_those_of_a_new_journal(
-    postgres_url: str, tmp_path: Path, fixture: Fixture, migrate: Migrate
+    postgres_url: str, release: str, migrate: Migrate
 ) -> None:
     journal.open(postgres_url).close()
     expected = sql(postgres_url, OBJECTS)
     sql(postgres_url, f"DROP SCHEMA {postgres_url.rpartition('=')[2]} CASCADE")
-    fixture.load(postgres_url, tmp_path)
+    load_old_journal(postgres_url, release)
     assert sql(postgres_url, OBJECTS) != expected
 
     migrate(postgres_url)
@@ -136,10 +140,10 @@ def test_routines_of_the_last_release_are_reported_only_if_they_have_changed(
 
 @pytest.mark.parametrize("is_pooled", [False, True], ids=["direct", "pgbouncer"])
 def test_migration_under_load_fails_no_call_and_repeats_no_effect(
-    new_cluster: Callable[..., Cluster], provider: FileProvider, tmp_path: Path, is_pooled: bool
+    new_cluster: Callable[..., Cluster], provider: FileProvider, is_pooled: bool
 ) -> None:
     cluster = new_cluster()
-    RC2.load(with_schema(cluster.url, "journal"), tmp_path)
+    load_old_journal(with_schema(cluster.url, "journal"))
     route = pgbouncer(cluster) if is_pooled else contextlib.nullcontext(cluster.url)
 
     with route as url, traffic(url, provider):
@@ -164,12 +168,12 @@ def test_migration_waits_for_an_open_report_while_writers_continue(old_url: str,
 
 
 def test_migration_by_a_superuser_keeps_owners_privileges_and_dependent_views(
-    new_cluster: Callable[..., Cluster], tmp_path: Path
+    new_cluster: Callable[..., Cluster],
 ) -> None:
     url = with_schema(new_cluster().url, "journal")
     sql(url, "CREATE ROLE keeper LOGIN PASSWORD 'x'; CREATE ROLE shop LOGIN PASSWORD 'x'")
     sql(url, "GRANT CREATE ON DATABASE postgres TO keeper")
-    RC2.load(url.replace("postgres@", "keeper:x@"), tmp_path)
+    load_old_journal(url.replace("postgres@", "keeper:x@"))
     sql(url, "CALL grant_access('shop', 'writer'); GRANT EXECUTE ON FUNCTION enqueue_v6 TO PUBLIC")
     sql(url, "CREATE VIEW public.report AS SELECT operation_position FROM jobs")
     access = f"SELECT name, owner, privileges FROM ({OBJECTS}) AS objects"

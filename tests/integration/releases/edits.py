@@ -21,18 +21,6 @@ class Rename(NamedTuple):
     new: str
 
 
-RENAMES: dict[str, list[Rename]] = {
-    "v1.0": [Rename("idempotent=True", 'idempotent="forever"')],
-    "v1.0.0rc2-effects": [
-        Rename("idempotent=True", 'idempotent="forever"'),
-        Rename("idempotency_window=", "idempotent="),
-        Rename('on_uncertain="accept"', 'on_uncertain="continue"'),
-    ],
-}
+RENAMES: dict[str, list[Rename]] = {}
 
-EDITS: dict[str, list[Edit]] = {
-    "v1.0.0rc2-effects": [
-        # An explicit `grace` used to delay the verdict after a lookup's `None`.
-        Edit("unfinished.py", old="journal.open(LOCATION,", new="journal.open(LOCATION, uncertain_after_grace=True,"),
-    ],
-}
+EDITS: dict[str, list[Edit]] = {}

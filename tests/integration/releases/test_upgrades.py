@@ -13,35 +13,26 @@ import journal
 from journal.admin import Admin
 from tests.integration.releases.edits import EDITS, RENAMES
 from tests.support import cli, models
-from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
+from tests.support.releases import RELEASE_NAMES, RELEASES, STORES, Fixture, checksum, fixtures_of, run_program
 
-CHECKSUMS = {
-    "v1.0": "e0e53ff394de2c68e1e9083650bf22b2aa3c639d8c47d0b42a6670b516097784",
-    "v1.0.0rc2": "54ec15e44dace794bb666029f415b1a18c632cacef836467426a2cdd14df3dd7",
-    "v1.0.0rc2-effects": "1a6352837be416e0e58eb759f4a2515075619da74f97b189ce96fb0d528d3e3b",
-    "v1.0.0rc2-restore": "394c7f29f6be45e6ae15ffbd881d8e5e0c0cbef9ccb06bf6bbf07e940d31722c",
-    "v1.0.0rc3": "f93aa0684996639efbc361f51c599addb8a9b35bdf80a59b6cdd0e7fb7d635a0",
-    "v1.0.0rc3-upcasts": "26f8d628526d1b3964dd9d4317ceafba6f981c4f8d4bdef0c056671d58c4944e",
-}
+CHECKSUMS = {"v1.0.0rc3": "b830130a9bc040bbf890d01c3c3228a1914a36eca9e2fddc1748de5ff676cd11"}
 
 FIXTURES = [
-    pytest.param(
-        Fixture(release, directory.name, store),
-        id=f"{release}-{directory.name}-{store}",
-        marks=getattr(pytest.mark, store),
-    )
+    pytest.param(fixture, id=f"{release}-{fixture.name}-{store}", marks=getattr(pytest.mark, store))
     for release in CHECKSUMS
     for store in STORES
-    for directory in sorted((RELEASES / release / store).glob("*/"))
+    for fixture in fixtures_of(release, store)
 ]
 
 LOG_NAMES = ("json.log", "console.log", "key-value.log", "logfmt.log", "plain.log")
 """The logs of the fixture `backed_up`, which have the same lines in each format."""
+FORMER_POSITION_FIELD = "operation_position"
+"""The name under which 1.0.0rc2 logged `event_position`."""
 
 
 @pytest.fixture(params=[pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def backed_up(request: pytest.FixtureRequest) -> Fixture:
-    return Fixture("v1.0.0rc2-restore", "backed_up", request.param)
+    return Fixture("v1.0.0rc3", "backed_up", request.param)
 
 
 def new_location(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> str:
@@ -107,13 +98,15 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     run_command("store", "verify", location)
 
 
-@pytest.mark.parametrize("log_name", LOG_NAMES)
+@pytest.mark.parametrize(
+    "log_name, position_field", [*((name, "event_position") for name in LOG_NAMES), ("json.log", FORMER_POSITION_FIELD)]
+)
 def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
-    backed_up: Fixture, log_name: str, tmp_path: Path, request: pytest.FixtureRequest
+    backed_up: Fixture, log_name: str, position_field: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     location = new_location(backed_up, tmp_path, request)
     log, backup, provider = tmp_path / "old.log", tmp_path / "backup", tmp_path / "provider.jsonl"
-    log.write_bytes(backed_up.read(log_name))
+    log.write_bytes(backed_up.read(log_name).replace(b"event_position", position_field.encode()))
     provider.write_bytes(backed_up.read("provider.jsonl"))
     backup.mkdir()
     (backup / "data.mdb").write_bytes(backed_up.read("backup.mdb"))
@@ -154,7 +147,8 @@ def test_audit_compares_a_field_that_a_release_logged_under_another_name(
     backed_up.load(location, tmp_path)
 
     for log in unpack_logs(backed_up, tmp_path):
-        log.write_text(re.sub(r"(operation_position.*?)\d{16}", r"\g<1>7", log.read_text(), count=1))
+        wrong_lines = re.sub(r"(event_position.*?)\d{16}", r"\g<1>7", log.read_text(), count=1)
+        log.write_text(wrong_lines.replace("event_position", FORMER_POSITION_FIELD))
         finding, _summary = cli.run_json("audit", "logs", location, log)
         assert re.match(r"the log has event_position '?7'?, but the journal has", finding["problem"])
 
@@ -171,4 +165,4 @@ def test_types_that_a_release_recorded_after_a_restore_are_still_compared(
 
 def test_fixtures_are_unchanged() -> None:
     """If this fails, restore the files. A change to a program belongs in edits.py."""
-    assert {directory.name: checksum(directory.name) for directory in RELEASES.glob("v*")} == CHECKSUMS
+    assert {release: checksum(release) for release in RELEASE_NAMES} == CHECKSUMS

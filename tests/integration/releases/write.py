@@ -1,12 +1,11 @@
 """Writes the fixtures of a new release. README.md has the steps.
 
-Usage: python -m tests.integration.releases.write RELEASE NAME...
+Usage: python -m tests.integration.releases.write RELEASE DIRECTORY NAME...
 """
 
 import re
 import shutil
 import sys
-import tempfile
 from pathlib import Path
 
 from tests.support import postgres
@@ -15,7 +14,7 @@ from tests.support.releases import RELEASES, SCHEMA, STORES, Fixture, checksum, 
 
 def write(fixture: Fixture, server: str, work: Path) -> None:
     """Save the journal of a killed program. Then let the program finish in place, and save the outcome."""
-    fixture.directory.mkdir(parents=True)  # fails if the fixture exists
+    work.mkdir(parents=True)
     program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
     location = str(work / "data") if fixture.store == "lmdb" else postgres.with_schema(server, SCHEMA)
     (work / "provider.jsonl").touch()
@@ -37,16 +36,16 @@ def write(fixture: Fixture, server: str, work: Path) -> None:
     fixture.write("provider-finished.jsonl", (work / "provider.jsonl").read_bytes())
     fixture.write("report.json", (work / "report.json").read_bytes())
     postgres.sql(server, f"DROP SCHEMA IF EXISTS {SCHEMA}, {SCHEMA}_original CASCADE")
+    shutil.rmtree(work)
 
 
-def main(release: str, *names: str) -> None:
+def main(release: str, directory: str, *names: str) -> None:
     with postgres.cluster_root():
         cluster = postgres.Cluster()
         cluster.start()
         for name in names:
             for store in STORES:
-                with tempfile.TemporaryDirectory() as work:
-                    write(Fixture(release, name, store), cluster.url, Path(work))
+                write(Fixture(release, name, store), cluster.url, Path(directory, store))
     print(checksum(release))
 
 

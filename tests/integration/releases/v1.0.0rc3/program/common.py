@@ -44,7 +44,12 @@ def send(what, outcome="done"):
     return note(what, outcome, key=attempt.key, idempotency_key=attempt.idempotency_key)
 
 
-def find(signal=None):
+def as_lookup(function):
+    """Return the `reconcile` of an `Intent` or of `Journal.effect`, for a function without arguments."""
+    return lambda signal: function()
+
+
+def find():
     for request in requests():
         if request["outcome"] == "done" and request.get("idempotency_key") == current_attempt().idempotency_key:
             return request["what"]

@@ -23,7 +23,7 @@ def is_refused(event_type):
 
 
 def intents(event):
-    return [journal.Intent(event.effect_key("mail"), lambda: send(f"mail {event.data.token}"), reconcile=find)]
+    return [journal.Intent(event.effect_key("mail"), lambda: send(f"mail {event.data.token}"), reconcile=as_lookup(find))]
 
 
 def start():

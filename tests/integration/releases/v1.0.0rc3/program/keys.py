@@ -44,7 +44,7 @@ def pay(event: journal.Committed[Due]) -> str:
 
 def intents(event):
     key = key_of(event.op_id, event.data.cents)
-    return [journal.Intent(key, lambda: perform(f"transfer {event.op_id}"), reconcile=find, request=event.data)]
+    return [journal.Intent(key, lambda: perform(f"transfer {event.op_id}"), reconcile=as_lookup(find), request=event.data)]
 
 
 def add_payout(seller):

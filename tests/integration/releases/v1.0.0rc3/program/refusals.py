@@ -61,7 +61,7 @@ def intents(event):
         journal.Intent(
             event.effect_key("charge"),
             lambda: send_charge(order),
-            reconcile=lambda signal: find_charge(order),
+            reconcile=as_lookup(lambda: find_charge(order)),
             idempotent="forever",
             permanent=CustomerLeft,
             on_uncertain="continue",
