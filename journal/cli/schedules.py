@@ -8,7 +8,7 @@ import typer
 
 from journal._codec.text import format_schedule
 from journal.admin import Admin, ScheduleStatus
-from journal.cli import actions, common
+from journal.cli import change_options, common
 from journal.cli.tables import Items
 
 _LAST_JOBS: Final = 3
@@ -30,16 +30,16 @@ def run_schedule(
     path: common.JournalPath,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the schedule.")],
     *,
-    reason: actions.Reason,
-    actor: actions.Actor = "",
-    log: actions.LogFile = None,
+    reason: change_options.Reason,
+    actor: change_options.Actor = "",
+    log: change_options.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
     """Start a job of a schedule now, in addition to its regular times.
 
     The handler receives the current time. With `overlap=False`, the job first waits for the schedule's running job.
     """
-    with actions.open_admin(path, log) as admin:
+    with change_options.open_admin(path, log) as admin:
         job_id = admin.run_schedule(name, actor=actor, reason=reason)
     if job_id is None:
         common.fail(f"nothing was changed: {name!r} was already run in this second", common.EXIT_FOUND)

@@ -14,7 +14,7 @@ import pytest
 
 import journal
 from journal._codec.log_lines import find_line
-from journal._core.effects.logged_calls import row_key
+from journal._core.effects.restore.logged_calls import row_key
 from journal._core.log.tag_declarations import DeclaredTag
 from journal._format.records import SnapshotRow
 from journal._runtime.handle import is_postgres_url

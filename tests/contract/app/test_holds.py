@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
-from journal._core.effects import logged_effects
+from journal._core.effects.restore import logged_effects
 from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
-from journal._core.jobs.services import holds as hold_service
+from journal._core.jobs.services import hold_notices
 from journal._store import HOLD_NOTICES, LOGGED_GROUPS, scan_all
 from journal.admin import Admin, Applied
 from journal.testing import fast_forward
@@ -245,7 +245,7 @@ def test_hold_that_ends_just_before_the_job_is_parked_does_not_park_it(
         monkeypatch.undo()
         shop.j.confirm_restored(look_up_for=0)
         session = shop.app._opener.get()  # Another worker finds no job to wake, and deletes the notice.
-        session.run(hold_service.wake_batch(session.ctx))
+        session.run(hold_notices.wake_batch(session.ctx))
         return park(self, *args, **fields)
 
     monkeypatch.setattr(execution_module.Execution, "park", end_hold_and_park)
@@ -789,7 +789,7 @@ def test_as_new_just_before_a_sibling_is_parked_releases_it(shop: Shop, monkeypa
         monkeypatch.undo()
         assert answer(shop, "first", "as-new")
         session = shop.app._opener.get()  # Another worker finds no job to wake, and deletes the notice.
-        session.run(hold_service.wake_batch(session.ctx))
+        session.run(hold_notices.wake_batch(session.ctx))
         return park(self, *args, **fields)
 
     monkeypatch.setattr(execution_module.Execution, "park", answer_and_park)

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from journal import App, EffectFailedError, NotPerformed
-from journal._core.effects import late
+from journal._core.effects import late_records
 from journal._format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
@@ -118,8 +118,8 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
     intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, StoredEffectEvent))
     assert j.prune_effects(settled_before=clock.now + 1) == 1
 
-    late.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
-    j._run(late.commit_unsent(j._handle.ctx, intent.key))
+    late_records.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
+    j._run(late_records.commit_unsent(j._handle.ctx, intent.key))
 
     assert [duplicate.result for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
     assert j.prune_effects(settled_before=clock.now + 1) == 0

@@ -14,7 +14,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, NotPerformed, Uncertain
-from journal._core.effects import logged_effects, lost
+from journal._core.effects.restore import logged_effects, lost_attempts
 from journal._store import CONFIRMATIONS_KEY, HOLD_NOTICES, LOGGED_EFFECTS, LOGGED_GROUPS, RESTORED_KEY
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
@@ -220,7 +220,7 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
             shop.j.recover(0, intents=lambda _: intents, stream=stream)
         return commit.call_count
 
-    with mock.patch.object(lost, "Read", side_effect=AssertionError("an original journal needs no read")):
+    with mock.patch.object(lost_attempts, "Read", side_effect=AssertionError("an original journal needs no read")):
         assert commits("before") == 11
     shop.lose()
     shop.j.confirm_restored()
@@ -439,7 +439,7 @@ def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
     shop.lose()
     shop.j.confirm_restored()
     notify.submit(Placed(), id="1")
-    with mock.patch.object(lost, "review", wraps=lost.review) as review:
+    with mock.patch.object(lost_attempts, "review", wraps=lost_attempts.review) as review:
         shop.app.recover()
     assert (shop.sent, review.call_count) == (["mail"], 1)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from journal._core.jobs.services import holds
+from journal._core.jobs.services import hold_notices
 from journal._runtime.group_commit import GroupCommit
 from journal.testing import ManualClock
 from tests.faults.crash.support.injection import CrashInjector, around
@@ -56,7 +56,7 @@ def hold(folder: Path, orders: list[Order]) -> None:
 def release_and_crash(folder: Path, release: Release, crash_at: int) -> None:
     injector = CrashInjector(crash_at)
     around(GroupCommit, "commit", injector, lambda *_: "commit")
-    holds.BATCH_JOBS = 2  # type: ignore[attr-defined]  # A few jobs then need several batches, in this process only.
+    hold_notices.BATCH_JOBS = 2  # type: ignore[attr-defined]  # A few jobs then need several batches, in this process only.
     with contextlib.closing(open_desk(folder, hours_later=1)) as desk, injector.armed():
         release(desk)
 

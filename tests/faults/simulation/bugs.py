@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from journal._core.commands import CommandCall, Transaction
 from journal._core.consumers.consume import EffectConsumer
 from journal._core.consumers.project import ReadModelConsumer
-from journal._core.effects import endings as effect_endings, intents, ledger, lookups, lost, outcomes, protocol
+from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
 from journal._core.effects.calls import EffectCall, Progress
+from journal._core.effects.restore import lost_attempts
 from journal._core.jobs.changes import endings
 from journal._core.jobs.limits import permits
 from journal._core.jobs.limits.limits import LimitState, LimitStates
@@ -74,7 +75,7 @@ def _find_nothing(*_: Any) -> Any:
 
 
 def _without_suspicion(real: Any, *arguments: Any) -> Any:
-    return lost.Review(real(*arguments).restore_id)
+    return lost_attempts.Review(real(*arguments).restore_id)
 
 
 def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
@@ -115,7 +116,7 @@ EFFECT_BUGS: Final = {
         effect_endings, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
     ),
     "open intent runs again": Bug(protocol, "decide", _never_reconcile, "was repeated|was discarded"),
-    "restore is ignored": Bug(lost, "_review", _without_suspicion, "held effect was"),
+    "restore is ignored": Bug(lost_attempts, "_review", _without_suspicion, "held effect was"),
     "stop is ignored": Bug(Window, "check_halted", _do_nothing, "after recovery stopped"),
     "grace is ignored": _ignoring("within-grace", "within grace", {"request-times-out": 0.5}),
     "silent owner counts as dead": _ignoring("owner-silent", "silent owner", {"always-silent": 1}),

@@ -14,7 +14,7 @@ import pytest
 import structlog
 
 import journal
-from journal.cli import actions, audit
+from journal.cli import audit, change_options
 from tests.support import programs
 from tests.support.cli import json_logger, run
 from tests.support.receipts import Receipts
@@ -197,7 +197,7 @@ def test_period_in_the_future_is_an_error(tmp_path: Path) -> None:
 def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> None:
     path = tmp_path / "journal"
     journal.open(path).close()
-    with actions.open_admin(path, None) as admin:  # as `journal ui` does
+    with change_options.open_admin(path, None) as admin:  # as `journal ui` does
         admin.journal.append("orders", 1, op_id="before")
         rotate(logs)
         admin.journal.append("orders", 2, op_id="after")

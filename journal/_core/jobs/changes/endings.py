@@ -7,8 +7,8 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store as store
-from journal._core.effects import logged_effects
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
+from journal._core.effects.restore import logged_effects
 from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import AppContext

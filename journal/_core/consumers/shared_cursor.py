@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._core.consumers.crashes import CRASHING
+from journal._core.consumers.cursor_rows import SavedCursor
 from journal._core.consumers.ownership import is_running
-from journal._core.consumers.saved import SavedCursor
 from journal._core.log.cursors import EFFECT_KINDS, RECOVER_KIND
 from journal._core.requests import CursorChangedError, Read, Steps
 from journal._format.records import CursorRow, StoredEffectEvent

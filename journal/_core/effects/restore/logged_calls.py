@@ -1,4 +1,4 @@
-"""The keys of a restore's rows for logged calls. `_core.effects.logged_effects` describes and changes those rows."""
+"""The keys of a restore's rows for logged calls. `logged_effects` describes and changes those rows."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from journal._codec.keys import decode_key
-from journal._core.effects import holds, logged_calls
 from journal._core.effects.calls import EffectCall
+from journal._core.effects.restore import job_holds, logged_calls
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import OpenCall, Wait
 from journal._core.jobs.running.execution import Execution
@@ -53,7 +53,7 @@ def has_other_arguments(job: JobRecord, key: bytes) -> bool:
 
 def _read_hold(
     execution: Execution, call: EffectCall, record: CallRecord, *, is_lookup: bool
-) -> Steps[holds.Finding | None]:
+) -> Steps[job_holds.Finding | None]:
     if not execution.ctx.store.is_restored:
         return None
     job = execution.job
@@ -67,12 +67,12 @@ def _read_hold(
         is_idempotent=call.guarantee is IDEMPOTENT,
         keeps_key=record.is_keyed or execution.history.record_of(record) is not None,
     )
-    read = partial(holds.read_hold, hold=hold, uses=execution.uses, answers=job.hold_answers, is_lookup=is_lookup)
-    finding: holds.Finding | None = yield Read(read)
+    read = partial(job_holds.read_hold, hold=hold, uses=execution.uses, answers=job.hold_answers, is_lookup=is_lookup)
+    finding: job_holds.Finding | None = yield Read(read)
     return finding
 
 
-def _explain(record: CallRecord, finding: holds.Finding) -> str:
+def _explain(record: CallRecord, finding: job_holds.Finding) -> str:
     listed = ", ".join(f"{row.key} ({row.outcome})" for row in finding.first_calls)
     return (
         f"after a restore, the job is held before {describe_call(record)}, because the old logs show calls that have "

@@ -10,9 +10,9 @@ import msgspec
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._codec.text import format_count
-from journal._core.effects import holds
 from journal._core.effects.ledger import idempotency_keys
-from journal._core.effects.logged_calls import family_group
+from journal._core.effects.restore import job_holds
+from journal._core.effects.restore.logged_calls import family_group
 from journal._format import records
 from journal._format.job_index import WAITERS, Topic, key_of, waiters_prefix
 from journal._store import Reader, Store, prefix_end, scan_valid
@@ -64,11 +64,11 @@ def count_held(reader: Reader) -> int:
 
 def read_hold(store: Store, held: records.Hold) -> Hold:
     """Return a held call with the logged calls that hold it now."""
-    answers = holds.read_answers(store, held)
+    answers = job_holds.read_answers(store, held)
     # A family can have thousands of logged calls, so those that most likely concern the held call come first.
     calls = sorted(answers.calls, key=lambda call: (not call.is_own, not call.is_equal))
     others = _others_held_by_family(store, held) if answers.releases_family else []
-    released = [job for job in others[:_EXAMINED_JOBS_MAX] if holds.is_held_only_by_family(store, job.hold)]
+    released = [job for job in others[:_EXAMINED_JOBS_MAX] if job_holds.is_held_only_by_family(store, job.hold)]
     unexamined = others[_EXAMINED_JOBS_MAX:]
     released += unexamined  # A needless warning is safer than a missing one.
     return Hold(
@@ -100,7 +100,7 @@ def _held_call(held: records.Hold) -> Call:
     return Call("effect", held.name, decode_key(held.key), decode_json(held.arguments or b"null"))
 
 
-def _logged_call(journal_id: str, call: holds.HoldingCall) -> LoggedCall:
+def _logged_call(journal_id: str, call: job_holds.HoldingCall) -> LoggedCall:
     name, job = _parse_key(call.key)
     return LoggedCall(
         name=name,

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
-from journal._core.effects import ledger, logged_calls, logged_effects, releases
+from journal._core.effects import ledger
 from journal._core.effects.reading import read_events
+from journal._core.effects.restore import hold_exemptions, logged_calls, logged_effects
 from journal._format.records import INTENT, UNCERTAIN, Hold, HoldAnswer, LoggedEffectRow, RestoredRow, StoredEffectEvent
 from journal.errors import Key
 from recovery.restores import DOUBTS, Accepting, Candidate, HoldFacts, choose_logged_call, may_be_held, plan_accepting
@@ -146,7 +147,7 @@ class _HeldCall:
         self._job_group = logged_calls.job_group(hold.job)
         self._family_group = logged_calls.family_group(hold.family)
         own_key = logged_calls.row_key(key_text(self._key))
-        release_keys = [releases.list_key(self._job_group), releases.list_key(self._family_group)]
+        release_keys = [hold_exemptions.list_key(self._job_group), hold_exemptions.list_key(self._family_group)]
         restore, confirmation, own, job_list, family_list = reader.get(
             [_store.RESTORED_KEY, _store.CONFIRMATIONS_KEY, own_key, *release_keys]
         )
@@ -154,8 +155,8 @@ class _HeldCall:
         self.confirmation = _store.decode_row(confirmation, int) if confirmation else 0
         self.own = logged_effects.decode(own) if own else None
         self.is_confirmed = self._restore is not None and self._restore.confirmed_at > 0
-        self.is_family_released = releases.is_released(hold.name, family_list)
-        is_job_released = releases.is_released(hold.name, job_list)
+        self.is_family_released = hold_exemptions.is_released(hold.name, family_list)
+        is_job_released = hold_exemptions.is_released(hold.name, job_list)
 
         self._own_groups = [] if is_job_released else [self._job_group]
         self._equal_groups = []
@@ -202,7 +203,7 @@ class _HeldCall:
             if awaited := self._likely_last(group):
                 blockers.append(logged_calls.row_key(awaited.key))
                 if group == self._family_group:
-                    blockers.append(releases.blocker_of(group, self.hold.name))
+                    blockers.append(hold_exemptions.blocker_of(group, self.hold.name))
                     blockers.append(group)  # This never ends. Reports find the family's held jobs by it.
                 break
         return list(dict.fromkeys(blockers))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from journal._codec.keys import encode_key
 from journal._core.jobs.changes import messages
-from journal._core.jobs.changes.actions import Decide
+from journal._core.jobs.changes.job_actions import Decide
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.cancellation import check_cancelled

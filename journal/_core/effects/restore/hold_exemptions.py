@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from journal import _store
-from journal._core.effects.logged_calls import family_group
+from journal._core.effects.restore.logged_calls import family_group
 from journal._format.packing import digest
 
 _GROUP_BYTES: Final = len(family_group(""))

@@ -9,7 +9,7 @@ from typing import Any
 from journal import _store as store
 from journal._core import tombstones
 from journal._core.jobs.model import reading
-from journal._core.removal import needed
+from journal._core.removal import dependents
 from journal._core.removal.deletion import Deletion, SplitError
 from journal._core.removal.expiry import Expiry, Scope
 from journal._core.removal.retention import BATCH_ROWS_MAX
@@ -121,4 +121,4 @@ def _plan_for_key(call: CallRecord, scope: Scope, reader: Reader) -> Decision | 
 
 
 def _has_expired(job: Row[Any], scope: Scope) -> bool:
-    return not needed.is_active(job.record) and job.record.at <= scope.cutoff
+    return not dependents.is_active(job.record) and job.record.at <= scope.cutoff

@@ -6,7 +6,7 @@ import shlex
 from typing import Final
 
 from journal._codec.text import format_call
-from journal._core.reports.holds import describe_answers, describe_logged
+from journal._core.reports.hold_reasons import describe_answers, describe_logged
 from journal.admin import Hold
 from journal.cli import common
 from journal.cli.tables import print_prose
