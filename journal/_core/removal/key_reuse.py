@@ -1,4 +1,4 @@
-"""Forgetting one ID or key at the moment it is used again, so that it does not matter when a pass last ran."""
+"""Applies `forget_after` to an ID or key when it is used again, even if the periodic cleanup has not reached it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Records the functions whose calls a group of logged calls no longer holds, after the answer `"as-new"`."""
+"""After a restore, remembers which effects an operator has allowed to run again.
+
+A retry with `accept_changes="as-new"` exempts one function from the hold on a job and on its related jobs. Each group
+of logged calls (see `logged_effects`) has one row that lists the names of its exempt functions.
+"""
 
 from __future__ import annotations
 
@@ -12,19 +16,19 @@ _GROUP_BYTES: Final = len(family_group(""))
 
 
 def is_released(function: str, listed: _store.Row | None) -> bool:
-    """Return whether the row under `list_key` releases a function."""
+    """Return whether an operator has allowed `function` to run. `listed` is the row under `list_key`."""
     return function in _functions(listed)
 
 
 def adding(reader: _store.Reader, group: bytes, function: str) -> tuple[bytes, bytes]:
-    """Return the change that adds a function to a group's list."""
+    """Return the key and the new value of the row that exempts `function`, in addition to the earlier ones."""
     key = list_key(group)
     (listed,) = reader.get([key])
     return key, _store.encode(sorted({*_functions(listed), function}))
 
 
 def blocker_of(group: bytes, function: str) -> bytes:
-    """Return the blocker that ends when a function is added to a group's list."""
+    """Return the ID under which held jobs wait for an operator to allow `function` to run."""
     return group + digest(function.encode())
 
 
@@ -35,7 +39,7 @@ def group_of(blocker: bytes) -> bytes | None:
 
 
 def ended_blockers(reader: _store.Reader, group: bytes) -> list[bytes]:
-    """Return the blockers of the functions in a group's list."""
+    """Return the result of `blocker_of` for each function that an operator has already allowed to run."""
     (listed,) = reader.get([list_key(group)])
     return [blocker_of(group, function) for function in _functions(listed)]
 

@@ -1,7 +1,10 @@
-"""Finds the logged calls that hold a call of a job after a restore. `recovery.restores` has the rules.
+"""After a restore, finds out whether a job has to wait before it starts an effect, and applies an operator's answer.
 
-A held job waits for a few *blockers*, which `logged_effects` defines. The hold cannot end unless one of them does, and
-the commit that ends a blocker leaves a notice for the workers. The job then replays, and may be held again.
+The job waits while the old log files show later calls that have not been made again, because its effect might repeat
+one of them under another key. Those calls *hold* the job. `recovery.restores` has the rules.
+
+The job is woken when one of a few conditions is met (see *blocker* in `logged_effects`), and the hold cannot end before
+that. It then replays, and may be held again.
 """
 
 from __future__ import annotations
@@ -26,7 +29,10 @@ _NAMED_MAX: Final = 3
 
 
 class Finding(NamedTuple):
-    """A call is held. `first_calls` has a few of the logged calls that hold it, and `blockers` can end the hold."""
+    """The reason that a call has to wait.
+
+    `first_calls` has a few of the logged calls that it waits for, and `blockers` has the conditions that wake its job.
+    """
 
     hold: Hold
     first_calls: list[LoggedEffectRow]
@@ -108,7 +114,7 @@ def read_answers(reader: _store.Reader, hold: Hold) -> Answers:
 
 
 def is_held_only_by_family(reader: _store.Reader, hold: Hold) -> bool:
-    """Return whether a parked job is held now, and the release of its function for its family would end that."""
+    """Return whether a held job would resume if an operator allowed a related job to run the same function."""
     call = _HeldCall(reader, hold)
     return not call.is_held_without_family() and call.is_still_held()
 
@@ -171,7 +177,7 @@ class _HeldCall:
         return any(self.holders(page=1))
 
     def is_held_without_family(self) -> bool:
-        """Return whether a logged call would hold this one even after the release of its family."""
+        """Return whether this call would still wait if an operator allowed its family to run the function."""
         return any(any(self._later_calls(group, 1)) for group in self._own_groups + self._equal_groups)
 
     def is_still_held(self) -> bool:
@@ -180,7 +186,7 @@ class _HeldCall:
         return is_current and may_be_held(self.read_facts(), is_lookup=False) and self.is_held()
 
     def holders(self, page: int = _store.PAGE_RECORDS) -> Iterator[LoggedEffectRow]:
-        """Yield each logged call that holds this one, starting with those of the job."""
+        """Yield each logged call that this call has to wait for, starting with those of the same job."""
         seen = set()
         for group in self._groups:
             for row in self._later_calls(group, page):
@@ -195,7 +201,7 @@ class _HeldCall:
         return (row for row in rows if row.key not in reached)
 
     def blockers(self) -> list[bytes]:
-        """Return blockers of which at least one ends before the hold does."""
+        """Return the conditions that wake the job. At least one of them is met before the call may start."""
         blockers = [logged_effects.confirmation_blocker(self.confirmation)]
         if self.own is not None:  # Another caller of a key from `once_per` can make the call.
             blockers.append(logged_calls.row_key(self.own.key))

@@ -1,4 +1,4 @@
-"""The keys of a restore's rows for logged calls. `logged_effects` describes and changes those rows."""
+"""Builds the keys under which `logged_effects` stores and indexes the calls found in the old log files."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ PRESENT: Final = encode(True)
 
 
 def rows_of(effect: LoggedEffectRow) -> list[tuple[bytes, bytes]]:
-    """Return the row of a logged call, and its members."""
+    """Return the row that stores a logged call, and the index rows that point to it."""
     return [(row_key(effect.key), encode(effect)), *((member, PRESENT) for member in members(effect))]
 
 
 def members(effect: LoggedEffectRow) -> list[bytes]:
-    """Return the key of a logged call's member in each of its groups."""
+    """Return the keys of the index rows that point to a logged call, one for each of its groups."""
     return [group + pack_u64(effect.position) + row_key(effect.key) for group in groups_of(effect)]
 
 
@@ -93,17 +93,20 @@ def reactions_family(job_id: str) -> str:
 
 
 def job_group(digest: str) -> bytes:
-    """Return the prefix of the group of a job's calls."""
+    """Return the key prefix under which the logged calls of one job are indexed."""
     return _group("job", digest)
 
 
 def family_group(family: str) -> bytes:
-    """Return the prefix of the group of a family's calls."""
+    """Return the key prefix under which the logged calls of a family of related jobs are indexed."""
     return _group("family", family)
 
 
 def equal_calls_groups(families: Iterable[str], key: Key | None) -> list[bytes]:
-    """Return the prefix of each family's group of calls with the function and arguments of a key, if it has those."""
+    """Return, for each family, the index prefix of the calls with the same function and arguments as `key`.
+
+    The result is empty if the key does not name a function and its arguments.
+    """
     call = function_and_arguments(key)
     return [_group("equal", family, *call) for family in families] if call else []
 

@@ -1,7 +1,7 @@
-"""Taking and freeing slots without a `Decision`, so that the workers under a limit with room share no row.
+"""Lets workers share a concurrency limit that is not full, without all writing to the same row.
 
-An effect guesses the number of a free slot in each of its counts. Its intent puts those rows, and conflicts if one
-exists or if a count has a record. A wrong guess therefore costs only time.
+An effect guesses the number of a free slot in each of its counts, and so needs no `Decision`. Its intent puts those
+rows, and conflicts if one exists or if a count has a record. A wrong guess therefore costs only time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Wakes the held jobs for which a commit has left a notice. A family can be too large for that commit to wake it."""
+"""Wakes the jobs that were held after a restore, once something that they wait for has happened.
+
+There can be too many to wake in the commit that causes this. That commit only writes a row, called a *notice*.
+"""
 
 from __future__ import annotations
 
