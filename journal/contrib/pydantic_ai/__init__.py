@@ -1,5 +1,6 @@
 """Let Pydantic AI agents resume after a crash without repeating tool calls. Requires the `pydantic-ai` extra."""
 
+from journal._support.exports import set_public_module
 from journal._support.imports import requiring_extra
 
 with requiring_extra("pydantic-ai"):
@@ -7,5 +8,7 @@ with requiring_extra("pydantic-ai"):
 
 from journal.contrib.pydantic_ai._capability import JournalDurability
 from journal.contrib.pydantic_ai._waits import fail_external_event, resolve_external_event
+
+set_public_module(__name__, JournalDurability, fail_external_event, resolve_external_event)
 
 __all__ = ["JournalDurability", "fail_external_event", "resolve_external_event"]
