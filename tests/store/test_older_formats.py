@@ -16,12 +16,13 @@ import journal
 from journal._codec.log_lines import find_line
 from journal._core.effects.restore.logged_calls import row_key
 from journal._core.log.tag_declarations import DeclaredTag
-from journal._format.records import SnapshotRow
+from journal._format.records import CompactionRecord, SnapshotRow
 from journal._runtime.handle import is_postgres_url
+from journal._store import CURSORS, META, RESTORED_KEY, digest
 from journal.admin import Admin
-from journal.errors import CorruptRecordError, JobConflictError, UnsupportedFormatError
+from journal.errors import CorruptRecordError, IdentityConflictError, JobConflictError, UnsupportedFormatError
 from journal.testing import fast_forward
-from tests.support import cli, rows
+from tests.support import cli, models, rows
 from tests.support.golden import DATA
 from tests.support.postgres import sql
 from tests.support.releases import SCHEMA
@@ -194,3 +195,65 @@ def test_writer_notices_an_upcast_that_a_required_tag_does_not_mark(
 
     with journal.open(tmp_path, **lowercasing("Registered")) as j:
         check_taken(j, "bob")
+
+
+def test_cursor_whose_failure_has_no_delay_field_continues(shop: Shop) -> None:
+    handled = shop.j.append("orders", Placed(), op_id="handled")
+    shop.j.append("orders", Placed(), op_id="failed")
+    failure = [1, False, "KeyError: 'address'", None, None]
+    cursor = [handled.position, None, shop.clock.now, 0, failure, "recover", 0, 0, False, 0, 0, False]
+    rows.commit(shop.j, rows=[(CURSORS + b"mailer", msgspec.msgpack.encode(cursor))])
+
+    def intents(event: journal.Committed[Any]) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("mail"), lambda: shop.send(event.op_id), idempotent=False)]
+
+    shop.j.recover("mailer", intents=intents)
+
+    assert shop.sent == ["failed"]
+
+
+def test_restore_without_the_field_for_pass_logged_counts_as_confirmed(shop: Shop) -> None:
+    shop.lose()
+    restore = shop.j.restored()
+    assert restore is not None
+    confirmed = ["ab" * 16, restore.head, shop.clock.now, shop.clock.now, int(shop.j.head()), 0, 0, False]
+    rows.commit(shop.j, rows=[(RESTORED_KEY, msgspec.msgpack.encode(confirmed))])
+
+    assert Admin(shop.j).status().restore is None
+
+
+def test_type_that_was_recorded_without_upcast_keys_is_compared(tmp_path: Path) -> None:
+    letter = {"name": "Letter", "fields": {"recipient": {"default": b"\x12\xae2\xcb"}}}
+    shape = {"classes": [letter], "roots": [0], "is_sole": True}
+    history = {"use": ["event", ""], "name": "Letter", "shapes": [shape], "incarnation": ""}
+    key = META + b"shapes/" + digest(msgspec.msgpack.encode([history["use"], history["name"]]))
+    with journal.open(tmp_path) as j:
+        j.append("letters", {"recipient": "ann"}, op_id="1")
+        rows.commit(j, rows=[(key, msgspec.msgpack.encode(history))])
+
+    with pytest.raises(TypeError, match="loses 'recipient' and gains 'address'"):
+        journal.open(tmp_path, events=models.dataclass("Letter", address=(str, "")))
+
+
+def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.j.append("orders", Placed(), op_id="1")
+    shop.j.compact("orders", shop.j.head())
+    with monkeypatch.context() as patch:
+        patch.setattr("journal._core.removal.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
+        Admin(shop.j).erase_stream("orders", actor="ann", reason="asked")
+    shop.j.reset("orders")
+
+    with pytest.raises(IdentityConflictError):
+        shop.j.append("orders", Placed(), op_id="1")
+
+
+def test_logs_with_only_an_earlier_builds_warning_of_a_crash_do_not_confirm_a_restore(shop: Shop) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    (log,) = shop.logs
+    (intent,) = [line for line in log.read_text().splitlines() if line.startswith("effect_intended")]
+    log.write_text(intent.replace("effect_intended", "effect_unresolved reason='owner-dead'") + "\n")
+
+    with pytest.raises(ValueError, match="no info lines"):
+        shop.j.confirm_restored(logs=[log])
