@@ -274,8 +274,8 @@ async def check_commands(j: Journal, a: AsyncJournal) -> None:
 def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect("charge-7", run=wrong, reconcile=find)  # type: ignore[arg-type]  # run takes no arguments
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
-    j.run_effect("mail-7", charge, idempotency_window=60)  # type: ignore[call-overload]  # unknown option
-    journal.Intent("mail-7", charge, idempotency_window=60)  # type: ignore[call-arg]  # unknown option
+    j.run_effect("mail-7", charge, idempotant=60)  # type: ignore[call-overload]  # unknown option
+    journal.Intent("mail-7", charge, idempotant=60)  # type: ignore[call-arg]  # unknown option
     journal.Intent("mail-7", charge, on_uncertain="accept")  # type: ignore[arg-type]  # unknown policy
     j.run_effect("mail-7", wrong)  # type: ignore[arg-type]  # run takes no arguments
     journal.open("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
