@@ -18,6 +18,7 @@ from langgraph.types import Command
 from journal import Found, NotPerformed, errors
 from journal._codec.types import class_of, field_types
 from journal._runtime.singleflight import current_scope
+from journal._support.redaction import split_error
 
 _SERIALIZED: Final = "__langgraph__"
 """The dictionary key that marks an envelope around a result."""
@@ -142,6 +143,6 @@ def presenting_errors() -> Iterator[None]:
     except errors.EffectFailedError as error:
         if error.error_type != ReportedToolError.__name__:
             raise
-        raise ToolException(error.reason.partition(": ")[2]) from error
+        raise ToolException(split_error(error.reason)[1]) from error
     except tuple(_STOPPING) as error:
         raise _STOPPING.get(type(error), type(error))(*error.args) from error.__cause__

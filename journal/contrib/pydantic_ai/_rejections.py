@@ -15,6 +15,7 @@ from pydantic_ai import exceptions
 
 from journal import EffectFailedError
 from journal._support.marks import mark_misuse
+from journal._support.redaction import split_error
 from journal._support.sizes import TEXT_CHARS_MAX
 
 _KINDS: Final = (
@@ -50,7 +51,7 @@ def is_model_error(error: BaseException) -> bool:
 
 def rebuild(failure: EffectFailedError) -> Exception:
     """Return the model's error for a step that raised `ModelRejectedError`. It parks the job unless it is caught."""
-    lines = failure.reason.partition(": ")[2].split("\n")
+    lines = split_error(failure.reason)[1].split("\n")
     members: list[Exception] = [mark_misuse(_parse(line)) for line in lines]
     if len(members) == 1:
         return members[0]

@@ -21,6 +21,7 @@ from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
 from journal import NotPerformed
 from journal._support.imports import is_instance
+from journal._support.redaction import split_error
 from journal.values import EffectEvent
 
 _REFUSALS: Final = (-32601, -32602)
@@ -126,9 +127,8 @@ def _wrap(toolset_class: Any) -> None:
 
 def reported_error(events: Iterable[EffectEvent]) -> str | None:
     """Return the error that an MCP server has reported for an earlier attempt of a call, or `None`."""
-    prefix = f"{McpToolError.__name__}: "
-    errors = (event.error or "" for event in events)
-    return next((error.removeprefix(prefix) for error in errors if error.startswith(prefix)), None)
+    errors = (split_error(event.error) for event in events)
+    return next((message for name, message in errors if name == McpToolError.__name__ and message), None)
 
 
 def _is_protocol_error(cause: object) -> TypeGuard[Any]:
