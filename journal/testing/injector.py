@@ -21,7 +21,6 @@ import recovery
 from journal._support import processes
 from journal.errors import StoredKey
 from journal.testing.instrumentation import step_name, watch_log, watch_steps
-from journal.testing.report import WITHIN_GRACE
 
 _VISITS_MAX: Final = 2
 """How often one line can count as a crash point, so that long loops do not dominate.
@@ -106,7 +105,9 @@ class CrashInjector:
 
     def _on_log(self, event: str, fields: dict[str, Any]) -> None:
         if event == "effect_unresolved":
-            cause = WITHIN_GRACE if fields["reason"] == "too-early" else f"{fields['reason']}, {fields['error']}"
+            cause = f"{fields['reason']}, {fields['error']}"
+            if fields["reason"] == "too-early":
+                cause = "the scenario ended during the grace period"
             self._trace.unresolved.append((fields["key"], cause))
         if event in ("recovery_stopped", "recovery_settled") and fields["failed_permanently"]:
             self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > fields["cursor"]}

@@ -8,17 +8,18 @@ from typing import Any, Final
 import msgspec
 
 CATEGORIES: Final = ("duplicated", "lost", "unsettled", "uncertain", "overlooked", "unreached")
-WITHIN_GRACE: Final = "the scenario ended during the grace period"
-_GRACE_HINT: Final = "`Journal.recover` does not wait for the grace period to end. Use `grace=0` in the scenario."
+_GRACE_HINT: Final = (
+    "`recover` does not wait for a grace period to end. Use `grace=0` if the scenario ended during one."
+)
 _SHOWN_MAX: Final = 5
 """Violations shown per category. One bug often causes the same violation at many crash points."""
 _HINTS: Final = {
     "duplicated": "Call the provider only inside `run`. Raise NotPerformed only if the request was not performed and "
     "can no longer arrive. Send alerts about crashes to a provider that is not passed to crash_points.",
     "lost": "Return from `run` only after the provider has confirmed the request, and call `recover` at startup. "
-    "Send notices about failures to a provider that is not passed to crash_points.",
+    "Send notices about failures to a provider that is not passed to crash_points. " + _GRACE_HINT,
     "unsettled": "Retry unfinished effects at every startup, and check for errors in `run` and `reconcile`. "
-    "List final refusals in `permanent`, so that `recover` continues after them.",
+    "List final refusals in `permanent`, so that `recover` continues after them. " + _GRACE_HINT,
     "overlooked": "Check that `reconcile` looks up the key that `run` sends, and reads every page of a listing.",
 }
 _NO_RUN: Final = "no crash was injected during `run`; run an effect in the scenario's own process on its first start"
@@ -122,8 +123,8 @@ class CrashReport(msgspec.Struct, frozen=True):
             lines += [f"{category}: {violation}" for violation in violations[:_SHOWN_MAX]]
             if len(violations) > _SHOWN_MAX:
                 lines.append(f"{category}: and {len(violations) - _SHOWN_MAX} more")
-            hints = {_GRACE_HINT if each.reason.endswith(WITHIN_GRACE) else _HINTS[category] for each in violations}
-            lines += [f"hint: {hint}" for hint in sorted(hints)]
+            if violations:
+                lines.append(f"hint: {_HINTS[category]}")
         if lines:
             lines.append("hint: To reproduce a crash, pass its number to journal.testing.after_crash.")
             raise AssertionError("\n".join([str(self), *lines]))
