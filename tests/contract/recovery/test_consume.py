@@ -306,6 +306,15 @@ def test_idle_consumer_handles_an_event_from_the_outbox(empty_postgres_journal: 
         wait_until(lambda: send.calls == [("1",), ("2",)])
 
 
+def order_around_a_storage_failure(app: App, path: Path) -> None:
+    app.journal.wait_for_cursor("mail", order(app.journal, "1"))
+    shutil.copy(path / "data.mdb", path / "copy")
+    (path / "copy").replace(path / "data.mdb")
+    with pytest.raises(errors.JournalClosedError):
+        order(app.journal, "2")
+    app.journal.wait_for_cursor("mail", order(app.journal, "2"))
+
+
 @pytest.mark.slow
 @pytest.mark.lmdb
 @pytest.mark.not_on("win32", reason="an open file cannot be replaced")
@@ -318,13 +327,7 @@ def test_consumer_of_an_app_outlasts_a_storage_failure_and_ends_with_the_app(pat
             call = BackgroundCall(lambda: asyncio.run(app.journal_async.consume("mail", **options)))
         else:
             call = BackgroundCall(lambda: app.journal.consume("mail", **options))
-        app.journal.wait_for_cursor("mail", order(app.journal, "1"))
-        shutil.copy(path / "data.mdb", path / "copy")
-        (path / "copy").replace(path / "data.mdb")
-        with pytest.raises(errors.JournalClosedError):
-            order(app.journal, "2")
-
-        app.journal.wait_for_cursor("mail", order(app.journal, "2"))
+        order_around_a_storage_failure(app, path)
 
     assert (call.result(), sent) == (None, ["1", "2"])
     journal.open(path).close()  # This would raise if the consumer had opened the app again.
@@ -337,17 +340,9 @@ def test_consumer_of_an_app_outlasts_a_storage_failure_and_ends_with_the_app(pat
 def test_block_of_an_app_outlasts_a_storage_failure(path: Path, is_async: bool) -> None:
     sent: list[str] = []
 
-    def serve() -> None:
-        app.journal.wait_for_cursor("mail", order(app.journal, "1"))
-        shutil.copy(path / "data.mdb", path / "copy")
-        (path / "copy").replace(path / "data.mdb")
-        with pytest.raises(errors.JournalClosedError):
-            order(app.journal, "2")
-        app.journal.wait_for_cursor("mail", order(app.journal, "2"))
-
     async def serve_async() -> bool:
         async with app.journal_async.consumer("mail", intents=mail(sent.append)) as task:
-            await asyncio.to_thread(serve)
+            await asyncio.to_thread(order_around_a_storage_failure, app, path)
         return task.done()
 
     with contextlib.closing(App(path)) as app:
@@ -355,7 +350,7 @@ def test_block_of_an_app_outlasts_a_storage_failure(path: Path, is_async: bool) 
             assert asyncio.run(serve_async())
         else:
             with app.journal.consumer("mail", intents=mail(sent.append)) as future:
-                serve()
+                order_around_a_storage_failure(app, path)
             assert future.done()
 
     assert sent == ["1", "2"]
