@@ -40,7 +40,7 @@ class Walk(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def next_cursor(walk: Walk, next_skip: int | None = None) -> int:
-    """Return the cursor from which the next walk should start. `next_skip` is the first skipped event after this one."""
+    """Return the cursor from which the next walk should start. `next_skip` is the next skipped event, if any."""
     furthest = walk.settled_through
     if next_skip == furthest + 1:
         return next_skip
