@@ -13,7 +13,7 @@ from journal._core.consumers.crashes import CRASHING
 from journal._core.consumers.cursor_rows import SavedCursor
 from journal._core.consumers.ownership import is_running
 from journal._core.log.cursors import EFFECT_KINDS, RECOVER_KIND
-from journal._core.requests import CursorChangedError, Read, Steps
+from journal._core.requests import Read, RoundAbortedError, Steps
 from journal._format.records import CursorRow, StoredEffectEvent
 
 
@@ -42,7 +42,7 @@ class SharedCursor(SavedCursor):
         return True
 
     def check(self, reader: _store.Reader) -> None:
-        """Raise `CursorChangedError` if the cursor was moved or deleted. The progress of other calls is no move."""
+        """Raise `RoundAbortedError` if the cursor was moved or deleted. The progress of other calls is no move."""
         self._read_unmoved(reader)
 
     def save_failure(self, row: CursorRow) -> Steps[None]:
@@ -69,9 +69,9 @@ class SharedCursor(SavedCursor):
         row = self.read(reader)
         # The revision is not enough, because it starts again if the cursor is deleted and created.
         if row is None or row.cursor < self.row.cursor:
-            raise CursorChangedError
+            raise RoundAbortedError
         if (row.revision, row.start, row.stream) != (self.row.revision, self.row.start, self.stream):
-            raise CursorChangedError
+            raise RoundAbortedError
         return row
 
     def _save(self, row: CursorRow) -> Steps[None]:
@@ -93,7 +93,7 @@ class SharedCursor(SavedCursor):
 
         result = yield _store.Decision(decide)
         if isinstance(result, _store.Conflict):  # A failover may have lost the position.
-            raise CursorChangedError
+            raise RoundAbortedError
         self.row = row
 
     def _adds_to(self, saved: CursorRow, new: CursorRow) -> bool:
