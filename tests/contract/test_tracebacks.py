@@ -1,0 +1,75 @@
+"""A mistake in a call has a short traceback. Any other exception keeps its frames."""
+
+import traceback
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import App, Journal, SequenceConflictError
+from journal.errors import IdentityConflictError, InvalidCursorError
+from tests.support.stubs import unused
+
+
+def functions(error: BaseException, *packages: str) -> list[str]:
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return [frame.f_code.co_name for frame in frames if frame.f_globals["__name__"].startswith(packages)]
+
+
+@pytest.mark.parametrize(
+    "call,expected",
+    [
+        (lambda j: j.recover(99, intents=unused()), InvalidCursorError),
+        (lambda j: j.append("orders", 1, op_id="1", expected=7), SequenceConflictError),
+        (lambda j: j.append("orders", 1, op_id="1", expected="7"), TypeError),
+        (lambda j: j.sequence(""), ValueError),
+        (lambda j: j.consume("", intents=unused()), ValueError),
+        (lambda j: j.wait(0, timeout="soon"), TypeError),
+    ],
+)
+def test_mistake_shows_the_method_and_the_line_that_raised(
+    j: Journal, call: Callable[[Journal], object], expected: type[Exception]
+) -> None:
+    with pytest.raises(expected) as raised:
+        call(j)
+
+    assert len(functions(raised.value, "journal", "recovery")) == 2
+
+
+def test_conflicting_submission_has_a_short_traceback(path: Path) -> None:
+    with closing(App(path)) as app:
+
+        @app.handler
+        def pay(cents: int) -> None:
+            pass
+
+        pay.submit(1, id="order-1")
+        with pytest.raises(IdentityConflictError) as raised:
+            pay.submit(2, id="order-1")
+
+    assert len(functions(raised.value, "journal")) <= 4
+
+
+def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:
+    def check_cursor() -> None:
+        raise InvalidCursorError(99, 0)
+
+    def intents(event: object) -> Any:
+        check_cursor()
+
+    j.append("orders", 1, op_id="1")
+    with pytest.raises(InvalidCursorError) as raised:
+        j.recover(intents=intents)
+
+    assert functions(raised.value, __name__)[-2:] == ["intents", "check_cursor"]
+
+
+def test_bug_in_the_library_keeps_its_frames(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._core.log.reading.check_stream", None)
+
+    with pytest.raises(TypeError, match="not callable") as raised:
+        j.sequence("orders")
+
+    assert len(functions(raised.value, "journal")) > 2
