@@ -102,7 +102,16 @@ def test_show_prints_one_line_per_event(path: Path) -> None:
     assert all(
         word in line
         for word, line in zip(
-            ["at most once", "intent", "released", "idempotency_key"], result.stdout.splitlines(), strict=True
+            [
+                "at most once",
+                "started",
+                "interrupted",
+                "idempotency_key",
+                "",
+                "The next call with this key looks it up",
+            ],
+            result.stdout.splitlines(),
+            strict=True,
         )
     )
     assert "ZeroDivisionError" in result.stdout

@@ -86,7 +86,7 @@ def test_outage_of_bank_and_mailer_is_cleared_with_two_commands(tmp_path: Path, 
         status = run("status", outage.location).stdout
         screen = "\n".join(line[:80] for line in status.splitlines())
         assert re.search(r"Fix and retry: 100 parked jobs\n.*\n +HTTPStatusError: .*503", screen)
-        assert re.search(r"Check the provider: 24 uncertain effects\n.*\n +HTTPStatusError: .*504", screen)
+        assert re.search(r"Resolve: 24 effects\n.*\n +HTTPStatusError: .*504", screen)
         assert not re.search(
             "stalled|unresolved|unfinished|intent|proof", status + run("status", "--help").stdout, re.IGNORECASE
         )

@@ -146,7 +146,7 @@ def test_pass_logged_is_not_offered_for_the_effect_of_a_job(app: App, copy: str,
         app.recover()
 
     output = run("status", copy).stdout
-    assert "these calls succeeded" in output
+    assert "the effect succeeded" in output
     assert "--pass-logged" not in output
 
 

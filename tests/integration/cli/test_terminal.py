@@ -169,7 +169,7 @@ def unsettled(path: Path) -> Path:
 
 @pytest.mark.parametrize(
     "option, status, message",
-    [("--unfinished", 1, "1 unfinished: run recovery"), ("--uncertain", None, "1 uncertain: these")],
+    [("--unfinished", 1, "interrupted: The effect may"), ("--uncertain", None, "uncertain: The effect may")],
 )
 def test_effects_prints_a_hint_without_json(
     terminal: Terminal, unsettled: Path, option: str, status: int | None, message: str
@@ -197,7 +197,7 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
 
     with journal.open(unsettled) as j:
         record = j.record("charge")
-    assert "the next call with this key reconciles" in message
+    assert "to record the outcome manually" in message
     assert rest == ""
     assert record is not None
     assert record.phase == "uncertain"

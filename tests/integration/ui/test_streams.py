@@ -339,7 +339,7 @@ def test_pages_show_a_reactions_event_by_its_type_and_fields(page: Page, tmp_pat
 
             page.goto(f"{url}/jobs")
             assert page.locator("td.id").evaluate("cell => cell.scrollWidth <= cell.clientWidth")
-            page.locator("td.cause").get_by_role("link", name="Check the provider").click()
+            page.locator("td.cause").get_by_role("link", name="Resolve the effect").click()
             arguments, event = page.locator("#records pre").all_inner_texts()[:2]
 
     assert json.loads(arguments)["event"]["op_id"] == "request-1"

@@ -1,0 +1,90 @@
+"""The name of an effect's state for an operator, and the advice for it.
+
+A stored phase covers several states. Every command and page takes its words from here, so that they agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec.structs import asdict
+
+from journal._core.effects import ledger
+from journal.values.admin import EffectDetail
+
+ADVICE: Final = {
+    "running": "An attempt is running. Wait for its outcome.",
+    "accepted": "The effect happened, and needs nothing more.",
+    "interrupted": "The effect may have happened. Its attempt was interrupted. "
+    "The next call with this key looks it up or, if that is safe, repeats it. "
+    "If no call will follow, check the provider and resolve the effect.",
+    "uncertain": "The effect may or may not have happened, and is not repeated automatically. "
+    "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
+    "failed": "The last attempt failed. Fix the cause, so that the next call with this key can succeed. "
+    "If no call will follow, resolve the effect.",
+    "not-performed": "An operator has recorded that the effect did not happen. The next call with this key runs it.",
+    "refused": "The failure is final. Let the effect run again only if you have fixed the cause.",
+    "refusal-unconfirmed": "The provider refused a retry, which is not sent again. "
+    "The failure becomes final if the lookup finds no earlier success after the grace period.",
+    "refused-in-doubt": "The provider refused a retry, but an earlier attempt may have succeeded. "
+    "Check the provider. If one did, record its result.",
+    "found-after-refusal": "The provider refused an attempt, but the lookup found a result. "
+    "Check whether that is the success of an earlier attempt, or the refused attempt itself.",
+    "found-after-restore": "After a restore, the lookup found a result. "
+    "Accept it only if it belongs to this call, because the call then never runs.",
+    "result-lost": "The old logs show that the effect succeeded, so you need not ask the provider. "
+    "Unless the restore has undone it too, record that it happened.",
+    "result-rejected": "The effect happened, so you need not ask the provider, but its result cannot be stored. "
+    "Resolve it with a result, and change its function to return one that can be stored.",
+    "wrong-result": "The recorded result does not fit the return type of the function. Record the correct result.",
+}
+"""What each state means, and what an operator should do."""
+
+_BY_PHASE: Final = {"intent": "started", "released": "interrupted"}
+_BY_REASON: Final = {
+    ("uncertain", "result-lost"): "result-lost",
+    ("released", "proof-rejected"): "result-rejected",
+    ("released", ledger.UNCONFIRMED): "refusal-unconfirmed",
+    # An `EffectRecord` gives a release the phase "intent".
+    ("intent", "proof-rejected"): "result-rejected",
+    ("intent", ledger.UNCONFIRMED): "refusal-unconfirmed",
+}
+
+
+def state_of(effect: EffectDetail) -> str:
+    """Return the name of an effect's current state, which is a key of `ADVICE`."""
+    record = effect.record
+    state = recorded_state(asdict(record), is_found=effect.is_found)
+    if state == "started":
+        return "running" if effect.worker else "interrupted"
+    if state == "refused" and effect.may_have_happened:
+        return "refused-in-doubt"
+    has_parked_job = any(job.reason == "code-changed" and job.key == record.key for job in effect.jobs)
+    if state == "accepted" and record.via == "resolve" and has_parked_job:
+        return "wrong-result"
+    return state
+
+
+def recorded_state(fields: Mapping[str, Any], *, is_found: bool = False) -> str:
+    """Return the state as far as one record shows it, or "started", "cleared" or "late" for those lines of a history.
+
+    `fields` are those of an `EffectEvent` or `EffectRecord`. They do not show a found result of `None`, so pass
+    `is_found` if it is known.
+    """
+    phase: str = fields["phase"]
+    if fields["via"] == "resolve":  # The reason is an operator's free text.
+        return "not-performed" if phase == "failed" else phase
+    has_result = is_found or fields["proof"] is not None
+    if phase == "uncertain" and has_result:
+        return "found-after-restore" if fields["reason"] == "found-after-restore" else "found-after-refusal"
+    if phase == "failed":
+        is_permanent = (fields["via"], fields["reason"]) == ("run", "permanent")
+        return "refused" if is_permanent else phase
+    return _BY_REASON.get((phase, fields["reason"])) or _BY_PHASE.get(phase, phase)
+
+
+def shown_reason(fields: Mapping[str, Any]) -> str | None:
+    """Return a record's reason, unless it would read as a second name for the state."""
+    is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), "found-after-refusal", "found-after-restore")
+    return None if is_named_by_reason else fields["reason"]
