@@ -19,7 +19,7 @@ class Walk(msgspec.Struct, frozen=True, kw_only=True):
         stream: The stream that it has read, or `None` for all streams.
         last_settled: The last event of the prefix that has settled, or else the cursor at which the walk started.
         last_read: The last event that it has read, or else the cursor at which it started.
-        read_through: Up to here, it has read every event. This is never before `last_read`.
+        read_through: Up to here, it has read every event. This is 0 unless it has reached the end of its search.
         last_job: The last input of a job that its search for events has passed over, or 0.
         backup_head: The end of the backup, if the journal was restored and the caller may keep the cursor.
     """
@@ -33,7 +33,7 @@ class Walk(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def settled_through(self) -> int:
-        """The position up to which no event is unread or unsettled."""
+        """A position up to which no event is unread or unsettled."""
         if self.last_settled < self.last_read:
             return self.last_settled
         return self.read_through
