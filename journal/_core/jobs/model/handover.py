@@ -75,14 +75,13 @@ class Peers:
 
         Old code may have restarted last, so workers that started before this one get a try too.
         """
-        for number, worker in self._workers.items():
-            if not self._has_tried(worker.owner, _REPLAY, _FIELDS):
-                return self._hand_to(number, _REPLAY)
-        return None
+        return self._first_untried(_REPLAY)
 
     def for_message(self, position: int) -> Handover | None:
         """Choose a worker for a job whose wait would reject the message at a position."""
-        problem = f"{_MESSAGE} {position}"
+        return self._first_untried(f"{_MESSAGE} {position}")
+
+    def _first_untried(self, problem: str) -> Handover | None:
         for number, worker in self._workers.items():
             if not self._has_tried(worker.owner, problem, _REPLAY, _FIELDS):
                 return self._hand_to(number, problem)

@@ -85,7 +85,7 @@ class Queue:
             self.due.read_timer,
             self.due.read_wake_times,
             read_ready,
-            _read_worker_keys,
+            lambda each: [row.key for row in store.scan_all(each, store.WORKERS)],
         )
         self._note_handlers(handlers)
         self.lanes.replace_ready(ready, basis, reader)
@@ -200,7 +200,3 @@ class Queue:
 
 def _depends_on_later_jobs(handler: HandlerSpec) -> bool:
     return handler.priority is not None or handler.debounce is not None
-
-
-def _read_worker_keys(reader: Reader) -> list[bytes]:
-    return [row.key for row in store.scan_all(reader, store.WORKERS)]
