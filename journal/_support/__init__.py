@@ -8,4 +8,5 @@ sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
 variables                sets a context variable for a block
 marks                    notes on an exception object where it came from
+generics                 the type variables that modules share
 """

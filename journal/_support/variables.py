@@ -5,9 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TypeVar
 
-T = TypeVar("T")
+from journal._support.generics import T
 
 
 @contextlib.contextmanager

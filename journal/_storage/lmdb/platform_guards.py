@@ -13,16 +13,15 @@ import struct
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import lmdb
 
 from journal._storage.lmdb import locking, paths
 from journal._support import files, locks, system
+from journal._support.generics import T
 from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
-
-T = TypeVar("T")
 
 # LMDB 0.9's MDB_txninfo in a build with semaphores: their two names, with the last transaction's ID between them.
 _LOCK_HEADER: Final = struct.Struct("8x32s24x32s")

@@ -11,7 +11,7 @@ import contextlib
 import functools
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 from uuid import UUID
 
 import msgspec
@@ -27,13 +27,11 @@ with requiring_extra("django"):
     from django.core.exceptions import ImproperlyConfigured
     from django.db import connections
 
+from journal._support.generics import R, T
 from journal.contrib.django._commits import apply_on_commit
 from journal.contrib.django._isolation import ProjectApp
 
 __all__ = ["get_app", "submit"]
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 @functools.cache

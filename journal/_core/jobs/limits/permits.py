@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from journal._core.jobs.limits.guesses import Guess
 from journal._core.jobs.limits.limits import (
@@ -24,9 +24,8 @@ from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._format.records import JobRecord, SlotRow
 from journal._store import PAGE_RECORDS, Decision, Reader, Receipt, Row, SpaceClass, Write, pack_u64
+from journal._support.generics import T
 from journal.errors import JournalError, RetryAfter
-
-T = TypeVar("T")
 
 _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""

@@ -6,7 +6,7 @@ import contextlib
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from journal import errors
 from journal._core.effects.calls import EffectCall
@@ -27,8 +27,7 @@ from journal._core.validation import nanoseconds
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, StoredEffectEvent
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import redaction
-
-T = TypeVar("T")
+from journal._support.generics import T
 
 _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 """How soon a worker tries again if a stored call was paused, or had to wait for a slot."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -21,9 +21,8 @@ from journal._core.requests import Log, Pause, Steps, Suspended
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
 from journal._store import Conflict, Decision, Receipt, Row, Write, index_keys
+from journal._support.generics import T
 from journal._support.redaction import error_text, traceback_text
-
-T = TypeVar("T")
 
 _GUESSES_MAX: Final = 3
 """How many slots an effect that cannot wait in its process tries, before a decision chooses one."""

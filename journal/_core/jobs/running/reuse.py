@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from journal._codec.keys import encode_key
 from journal._core import tombstones
@@ -13,9 +13,8 @@ from journal._core.requests import Context, Read, Steps
 from journal._format.job_index import CALLERS, callee_key
 from journal._format.records import CallRecord, ExpiredKey, StepRecord
 from journal._store import PRUNED, Reader, Write
+from journal._support.generics import T
 from journal.errors import EffectPrunedError
-
-T = TypeVar("T")
 
 
 def despite_retention(
