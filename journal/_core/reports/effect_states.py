@@ -17,12 +17,16 @@ ADVICE: Final = {
     "running": "An attempt is running. Wait for its outcome.",
     "accepted": "The effect happened, and needs nothing more.",
     "interrupted": "The effect may have happened. Its attempt was interrupted. "
-    "The next call with this key looks it up or, if that is safe, repeats it. "
+    "The next call with this key looks it up, repeats it if that is safe, or records it as uncertain. "
     "If no call will follow, check the provider and resolve the effect.",
     "uncertain": "The effect may or may not have happened, and is not repeated automatically. "
     "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
-    "failed": "The last attempt failed. Fix the cause, so that the next call with this key can succeed. "
+    "failed": "The last attempt failed, and the next call with this key tries again. "
+    "If it keeps failing, fix the cause. "
     "If no call will follow, resolve the effect.",
+    "failed-in-doubt": "The last attempt failed, but the effect may have happened. If it keeps failing, fix the cause. "
+    "The next call with this key repeats it if that is still safe. "
+    "If no call will follow, check the provider and resolve the effect.",
     "not-performed": "An operator has recorded that the effect did not happen. The next call with this key runs it.",
     "refused": "The failure is final. Let the effect run again only if you have fixed the cause.",
     "refusal-unconfirmed": "The provider refused a retry, which is not sent again. "
@@ -58,8 +62,8 @@ def state_of(effect: EffectDetail) -> str:
     state = recorded_state(asdict(record), is_found=effect.is_found)
     if state == "started":
         return "running" if effect.worker else "interrupted"
-    if state == "refused" and effect.may_have_happened:
-        return "refused-in-doubt"
+    if state in ("failed", "refused") and effect.may_have_happened:
+        return f"{state}-in-doubt"
     has_parked_job = any(job.reason == "code-changed" and job.key == record.key for job in effect.jobs)
     if state == "accepted" and record.via == "resolve" and has_parked_job:
         return "wrong-result"
