@@ -41,14 +41,6 @@ class SharedCursor(SavedCursor):
             raise ValueError(f"cursor {self.name!r} belongs to all streams; leave out stream=, or use a new name")
         return True
 
-    def check(self, reader: _store.Reader) -> None:
-        """Raise `RoundAbortedError` if the cursor was moved or deleted. The progress of other calls is no move."""
-        self._read_unmoved(reader)
-
-    def save_failure(self, row: CursorRow) -> Steps[None]:
-        """Save a row from `after_failure`, unless another call has got further."""
-        return self._save(row)
-
     def save_with(self, position: int, outcome: StoredEffectEvent) -> _store.Pending | None:
         is_unowned = self.row.kind == RECOVER_KIND and not self.row.owner  # Otherwise `_save` has more to decide.
         return super().save_with(position, outcome) if is_unowned else None
@@ -65,7 +57,8 @@ class SharedCursor(SavedCursor):
             return False
         return bool((yield Read(lambda store: is_running(store, self.row), is_long=True)))
 
-    def _read_unmoved(self, reader: _store.Reader) -> CursorRow:
+    def check(self, reader: _store.Reader) -> CursorRow:
+        """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress is no move."""
         row = self.read(reader)
         # The revision is not enough, because it starts again if the cursor is deleted and created.
         if row is None or row.cursor < self.row.cursor:
@@ -82,7 +75,7 @@ class SharedCursor(SavedCursor):
         has_consumer = self.row.kind != RECOVER_KIND and (yield from self._has_live_owner())
 
         def decide(reader: _store.Reader, _: object) -> _store.Write:
-            saved = self._read_unmoved(reader)
+            saved = self.check(reader)
             if not self._adds_to(saved, row):
                 return _store.Write()
             new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure, crashes=0, is_resting=False)
