@@ -108,13 +108,13 @@ def write_payment_history(path: pathlib.Path) -> None:
                 raise error
 
             with contextlib.suppress(journal.EffectUnresolvedError, journal.EffectFailedError):
-                j.effect(("charge", 7), run=run, reconcile=lambda _signal: None)
+                j.effect(("charge", 7), run=run, reconcile=lambda: None)
 
         attempt(0.2, journal.NotPerformed("connection refused"))
         clock.advance(30)
         attempt(30, TimeoutError("the read operation timed out"))
         clock.advance(5)
-        j.effect(("charge", 7), run=lambda: None, reconcile=lambda _signal: None)
+        j.effect(("charge", 7), run=lambda: None, reconcile=lambda: None)
         clock.advance(300)
         [record] = j.effects(phase="uncertain")
         outcome = journal.Accepted({"id": "ch_4821"}, "resolve")

@@ -124,7 +124,7 @@ def _recover(location: str) -> Samples:
         return "receipt"
 
     def intents(committed: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda _: None)]
+        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda: None)]
 
     def recover(cursor: int) -> int:
         sent.clear()

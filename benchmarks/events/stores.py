@@ -136,7 +136,7 @@ def _count_event(tx: journal.Transaction, stream: str, event: Any) -> None:
 def intents(send: Callable[[Any], object], committed: journal.Committed) -> list[journal.Intent]:
     """Return one effect, which sends the event."""
     key = committed.effect_key("send")
-    return [journal.Intent(key, run=lambda: send(committed.data), reconcile=lambda _: None)]
+    return [journal.Intent(key, run=lambda: send(committed.data), reconcile=lambda: None)]
 
 
 class JournalStore(Store):

@@ -14,7 +14,7 @@ def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
         def charge() -> str:
             return bank.charge(event.stream, idempotency_key=journal.current_attempt().idempotency_key)
 
-        def find_charge(_attempt: object) -> str | None:
+        def find_charge() -> str | None:
             return bank.find(event.stream)
 
         lookup = find_charge if bank.case.has_lookup else None

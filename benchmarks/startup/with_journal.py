@@ -17,7 +17,7 @@ def main(directory: str, log_file: str | None = None) -> None:
     sent: list[Any] = []
 
     def intents(event: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(event.effect_key("send"), run=lambda: sent.append(event.data), reconcile=lambda _: None)]
+        return [journal.Intent(event.effect_key("send"), run=lambda: sent.append(event.data), reconcile=lambda: None)]
 
     with journal.open(directory) as j:
         j.append(str(uuid4()), "started", op_id="1")

@@ -128,7 +128,7 @@ def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
 
     log = tmp_path / "log.jsonl"
     with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
-        j.effect("mail-7", run=send, reconcile=lambda signal: None)
+        j.effect("mail-7", run=send, reconcile=lambda: None)
 
     assert "effect_overtaken" in log.read_text()
     assert run("audit", "logs", tmp_path / "journal", log).exit_code == 0
@@ -212,7 +212,7 @@ def write_every_record_kind(j: journal.Journal) -> None:
     j.append("orders", 1, op_id="1", actor="shop", replica="till-1")
     for _ in range(2):  # The second call fails in reconcile.
         with pytest.raises(EffectUnresolvedError):
-            j.effect("charge", run=lambda: 1 / 0, reconcile=lambda signal: 1 / 0)
+            j.effect("charge", run=lambda: 1 / 0, reconcile=lambda: 1 / 0)
     j.resolve("charge", journal.Uncertain(), expected_position=j.head(), reason="by telephone")
     j.recover(intents=lambda _committed: [journal.Intent(("mail", 1), run=decline, reconcile=not_found)])
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)

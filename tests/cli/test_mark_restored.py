@@ -75,7 +75,7 @@ def test_effect_that_ran_during_the_snapshot_is_looked_up(path: Path, tmp_path: 
         assert run("store", "confirm-restored", snapshot, "--reason", "snapshot").exit_code == 0
 
         with journal.open(snapshot, grace=0) as j:
-            j.effect("running", run=lambda: "sent again", reconcile=lambda _: "found")
+            j.effect("running", run=lambda: "sent again", reconcile=lambda: "found")
             record = j.record("running")
     assert record is not None
     assert record.proof == "found"

@@ -248,7 +248,7 @@ def test_status_lists_the_effects_that_were_not_redone(app: App) -> None:
     }
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
-        j.effect(("charge", 0), run=lambda: "again", reconcile=lambda _: "found")
+        j.effect(("charge", 0), run=lambda: "again", reconcile=lambda: "found")
     del keys['["charge",0]']
 
     (status,) = run_json("status", "copy")
@@ -457,15 +457,15 @@ def test_line_quoted_in_an_id_names_no_effect(app: App, intent: str) -> None:
 def test_later_calls_add_logs_and_change_the_window() -> None:
     Path("old.gz").write_bytes(gzip.compress(LOG.read_bytes()))
     assert "costs a lookup" in run(*CONFIRM).stdout
-    assert isinstance(call("a", reconcile=lambda _: "found"), journal.Uncertain)
+    assert isinstance(call("a", reconcile=lambda: "found"), journal.Uncertain)
 
     run_json(*CONFIRM, "--trust-lookups")
     run_json(*CONFIRM, "--logs", "old.gz")
     assert isinstance(call("mail-17"), journal.Uncertain)
-    assert call("b", reconcile=lambda _: "found").proof == "found"
+    assert call("b", reconcile=lambda: "found").proof == "found"
 
     run_json(*CONFIRM, "--look-up-for", "0")
-    assert call("c", reconcile=lambda _: "found").proof == "sent again"
+    assert call("c", reconcile=lambda: "found").proof == "sent again"
 
 
 @pytest.mark.slow

@@ -152,7 +152,7 @@ def test_pass_logged_is_not_offered_for_the_effect_of_a_job(app: App, copy: str,
 
 def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:
     with confirmed(app, copy):
-        app.journal.effect("x", run=lambda: "sent", reconcile=lambda _: "found")
+        app.journal.effect("x", run=lambda: "sent", reconcile=lambda: "found")
         Admin(app.journal).erase_effect("x", actor="ann", reason="request")
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
 

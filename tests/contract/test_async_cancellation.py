@@ -306,7 +306,7 @@ def test_cancelled_wait_for_other_process_never_reconciles(
 
             assert not a._runtime.tasks
             assert await phases(a) == ["intent"]
-            assert await a.effect("k", run=unused(), reconcile=lambda _: "found") == Accepted("found", "reconcile")
+            assert await a.effect("k", run=unused(), reconcile=lambda: "found") == Accepted("found", "reconcile")
 
     run_async(main())
 
@@ -423,7 +423,7 @@ def test_loop_shutdown_cancels_async_run_and_releases_intent(path: Path) -> None
     async def after() -> None:
         assert blocker.cancelled_count == 1
         assert await phases(a) == ["intent", "released"]
-        assert await a.effect("k", run=unused(), reconcile=lambda _: "found") == Accepted("found", "reconcile")
+        assert await a.effect("k", run=unused(), reconcile=lambda: "found") == Accepted("found", "reconcile")
         await a.close()
 
     run_async(after())

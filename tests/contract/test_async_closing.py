@@ -131,7 +131,7 @@ def test_close_cancels_async_run_after_timeout(path: Path, style: str) -> None:
         assert blocker.cancelled_count == 1
         async with journal.open_async(path) as again:
             assert [event.phase for event in await again.history("k")] == ["intent", "released"]
-            outcome = await again.effect("k", run=unused(), reconcile=lambda _: "found")
+            outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
             assert outcome == Accepted("found", "reconcile")
 
     run_async(main())
@@ -155,7 +155,7 @@ def test_blocked_sync_run_stays_in_flight_after_close(path: Path) -> None:
             assert [event.phase for event in await again.history("k")] == ["intent"]
         blocker.open()
         async with journal.open_async(path, wait_timeout=TIMEOUT_SECONDS) as again:
-            outcome = await again.effect("k", run=unused(), reconcile=lambda _: "found")
+            outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
             assert outcome == Accepted("found", "reconcile")
 
     try:
@@ -205,7 +205,7 @@ def test_close_abandons_blocked_reconcile(path: Path, style: str) -> None:
         blocker.open()
         async with journal.open_async(path) as again:
             assert [event.phase for event in await again.history("k")] == ["intent", "released"]
-            outcome = await again.effect("k", run=unused(), reconcile=lambda _: "found")
+            outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
             assert outcome == Accepted("found", "reconcile")
 
     run_async(main())

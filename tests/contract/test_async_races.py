@@ -104,7 +104,7 @@ def test_effect_of_a_closed_loop_is_reconciled_by_a_waiting_thread(path: Path) -
     loop = asyncio.new_event_loop()
     loop.set_exception_handler(lambda *_: None)  # Its tasks are destroyed while pending.
     with loop.run_until_complete(start()).sync as j:
-        waiter = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda _: "found"))
+        waiter = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda: "found"))
         loop.close()
 
         assert waiter.result() == Accepted("found", "reconcile")

@@ -242,7 +242,7 @@ def test_reentrant_call_from_reconcile_raises(j: Journal) -> None:
     leave_open(j, "k")
     errors: list[BaseException] = []
 
-    def reconcile(_: Any) -> str:
+    def reconcile() -> str:
         try:
             j.effect("k", run=unused(), reconcile=unused())
         except EffectInFlightError as error:
@@ -299,7 +299,7 @@ def test_thread_outside_run_context_shares_run(j: Journal) -> None:
 def test_concurrent_reconciles_record_one_outcome(j: Journal) -> None:
     leave_open(j, "k")
     run = unused()
-    calls = start_together(8, lambda: j.effect("k", run=run, reconcile=lambda _: "m-1"))
+    calls = start_together(8, lambda: j.effect("k", run=run, reconcile=lambda: "m-1"))
 
     assert [call.result() for call in calls] == [Accepted("m-1", "reconcile")] * 8
     assert run.count == 0
@@ -311,7 +311,7 @@ def test_first_of_conflicting_reconcile_results_wins(j: Journal) -> None:
     lock = threading.Lock()
     answers = iter([None, "m-1", None, "m-2", None, "m-3", None, "m-4"])
 
-    def reconcile(_: Any) -> Any:
+    def reconcile() -> Any:
         with lock:
             return next(answers)
 
@@ -429,7 +429,7 @@ def test_waiters_share_uncertain_outcome(j: Journal) -> None:
     blocker = BlockingStub(lambda: None)
     owner = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=blocker))
     blocker.wait_until_entered()
-    other = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda _: None))
+    other = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda: None))
     other.wait_until_blocked()
     blocker.open()
 

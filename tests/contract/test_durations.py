@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, Signal
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, current_attempt
 from journal.testing import ManualClock
 
 HOUR = timedelta(hours=1)
@@ -24,8 +24,8 @@ def test_grace_and_run_timeout_accept_timedelta(open_journal: Callable[..., Jour
     clock = ManualClock()
     j = open_journal(clock=clock, wait_timeout=HOUR, uncertain_after_grace=True, **options["open"])
 
-    def look_up(signal: Signal) -> None:
-        assert not signal.wait(timedelta(0))
+    def look_up() -> None:
+        assert not current_attempt().signal.wait(timedelta(0))
 
     outcome = j.effect("sent", run=lambda: journal.current_attempt().not_after, **options["effect"])
     with pytest.raises(EffectUnresolvedError):

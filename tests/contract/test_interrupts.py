@@ -81,7 +81,7 @@ def test_effect_interrupted_at_any_line_runs_at_most_once(
                 return key
 
             def call() -> object:
-                return j.effect(key, run=deliver, reconcile=lambda _: key if delivered[key] else None)
+                return j.effect(key, run=deliver, reconcile=lambda: key if delivered[key] else None)
 
             with interrupt, contextlib.suppress(error, journal.EffectUnresolvedError):
                 call()

@@ -215,7 +215,7 @@ def test_rejected_values_are_not_logged_or_recorded(
 
     invalid_calls: list[Callable[[], Any]] = [
         lambda: logged_journal.effect("e", run=lambda: value, reconcile=unused(), returns=returns),
-        lambda: logged_journal.effect("e", run=unused(), reconcile=lambda _: value, returns=returns),
+        lambda: logged_journal.effect("e", run=unused(), reconcile=lambda: value, returns=returns),
         lambda: logged_journal.run_effect("r", lambda: value, returns=returns),
         lambda: logged_journal.effect(
             "n", run=lambda: logged_journal.step("s", lambda: value, returns=returns), reconcile=unused()
@@ -340,8 +340,8 @@ def test_success_prints_nothing_by_default(path: Path) -> None:
         path,
         """
         j.append("s", 1, op_id="1")
-        j.effect("k", run=lambda: 1, reconcile=lambda s: None)
-        j.effect("k", run=lambda: 1, reconcile=lambda s: None)
+        j.effect("k", run=lambda: 1, reconcile=lambda: None)
+        j.effect("k", run=lambda: 1, reconcile=lambda: None)
         j.recover(0, intents=lambda c: [])
         """,
     )
@@ -357,7 +357,7 @@ def test_warnings_go_to_stderr_by_default(path: Path) -> None:
         def run():
             raise OSError("boom")
         try:
-            j.effect("the-key", run=run, reconcile=lambda s: None)
+            j.effect("the-key", run=run, reconcile=lambda: None)
         except EffectUnresolvedError:
             pass
         """,
@@ -373,7 +373,7 @@ def test_library_configures_no_logging(path: Path) -> None:
     done = run_program(
         path,
         """
-        j.effect("k", run=lambda: 1, reconcile=lambda s: None)
+        j.effect("k", run=lambda: 1, reconcile=lambda: None)
         print(logging.getLogger().handlers, logging.getLogger().level, logging.getLogger("journal").level)
         """,
     )

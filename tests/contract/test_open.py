@@ -357,12 +357,11 @@ def test_coroutine_function_is_rejected_before_anything_is_written(
 def test_callback_with_wrong_signature_is_rejected_before_writing(path: Path, style: str, given: str) -> None:
     """Otherwise an invalid `reconcile` would go unnoticed until after a crash."""
     run = unused()
-    takes_no_arguments: Callable[..., Any] = lambda: None  # noqa: E731 - tests the signature of a lambda
     takes_one_argument: Callable[..., Any] = lambda order: order  # noqa: E731 - tests the signature of a lambda
-    wrong = Intent("k", run, takes_no_arguments)
+    wrong = Intent("k", run, takes_one_argument)
     calls: dict[str, Callable[[Any], Any]] = {
         "run": lambda j: j.effect("k", run=takes_one_argument, reconcile=unused()),
-        "reconcile": lambda j: j.effect("k", run=run, reconcile=takes_no_arguments),
+        "reconcile": lambda j: j.effect("k", run=run, reconcile=takes_one_argument),
         "run_effect": lambda j: j.run_effect("k", takes_one_argument),
         "step": lambda j: j.step("k", takes_one_argument),
         "recover": lambda j: j.recover(0, intents=lambda _: [wrong]),
@@ -451,7 +450,7 @@ def test_open_intent_survives_closing(open_journal: Callable[..., Journal]) -> N
     j.close()
     again = open_journal()
 
-    outcome = again.effect("k", run=unused(), reconcile=lambda _: "found")
+    outcome = again.effect("k", run=unused(), reconcile=lambda: "found")
 
     assert outcome == Accepted("found", "reconcile")
 

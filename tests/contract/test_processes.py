@@ -127,7 +127,7 @@ def test_successive_crashes_deliver_once(j: Journal, start_peer: Start, provider
         peer.wait_until_dead()
 
     assert len(provider.deliveries(KEY)) == 1
-    outcome = j.effect(KEY, run=unused(), reconcile=lambda _: provider.find(KEY))
+    outcome = j.effect(KEY, run=unused(), reconcile=lambda: provider.find(KEY))
     assert outcome == Accepted(provider.deliveries(KEY)[0], "reconcile")
 
 

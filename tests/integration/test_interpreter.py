@@ -47,11 +47,11 @@ def ship(order: int) -> str:
 
 async def mail():
     async with open_async("j") as j:
-        await j.effect("async", run=lambda: "sent", reconcile=lambda _: None)
+        await j.effect("async", run=lambda: "sent", reconcile=lambda: None)
 
 logging.basicConfig(level=logging.INFO, stream=sys.stdout)
 with journal.open("j") as j:
-    j.effect("sync", run=lambda: "sent", reconcile=lambda _: None)
+    j.effect("sync", run=lambda: "sent", reconcile=lambda: None)
 asyncio.run(mail())
 ship.submit(1, id="1")
 app.recover()

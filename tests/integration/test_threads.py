@@ -128,10 +128,10 @@ def test_lookups_that_hang_do_not_pile_up(threads: set[threading.Thread]) -> Non
     with journal.open(":memory:") as j:
         for number in range(300):
             with pytest.raises(EffectUnresolvedError):
-                j.effect(("mail", number), run=time_out, reconcile=lambda _: wait_for(may_return))
+                j.effect(("mail", number), run=time_out, reconcile=lambda: wait_for(may_return))
             with contextlib.suppress(EffectUnresolvedError):
                 j.effect(
-                    ("mail", number), run=time_out, reconcile=lambda _: wait_for(may_return), reconcile_timeout=0.001
+                    ("mail", number), run=time_out, reconcile=lambda: wait_for(may_return), reconcile_timeout=0.001
                 )
         may_return.set()
 

@@ -22,7 +22,7 @@ def run():
     crash_point("after-effect")
     return "charge-1"
 
-def reconcile(signal):
+def reconcile():
     print("reconciled")
     if not charges.exists():
         raise journal.NotPerformed("no such charge")

@@ -32,7 +32,7 @@ COMMANDS: dict[str, Any] = {
 TUPLE_LIKE_KEY = '["mail",1]'
 
 
-def not_found(_signal: object) -> None:
+def not_found() -> None:
     pass
 
 

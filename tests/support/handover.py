@@ -36,7 +36,7 @@ def intents_for(providers: Providers) -> Callable[[Committed], list[Intent]]:
         charge = Intent(
             event.effect_key("charge"),
             run=partial(providers.charge, order),
-            reconcile=lambda _: providers.find_charge(order),
+            reconcile=lambda: providers.find_charge(order),
             request={"cents": event.data.cents},
             permanent=DeclinedError,
         )

@@ -107,7 +107,7 @@ def call(
             perform(action, effect_key, fake_provider, directory)
         return os.getpid()
 
-    def look_up(_: Any) -> int | None:
+    def look_up() -> int | None:
         for action in reconcile or []:
             if action not in ("find", "prove"):
                 perform(action, effect_key, fake_provider, directory)
@@ -241,7 +241,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "read": lambda: list(j.read()),
         "streams": j.streams,
         "head": j.head,
-        "effect": lambda: j.effect("k", run=lambda: 1, reconcile=lambda _: None),
+        "effect": lambda: j.effect("k", run=lambda: 1, reconcile=lambda: None),
         "run_effect": lambda: j.run_effect("k", lambda: 1),
         "step": lambda: j.step("k", lambda: 1),
         "record": lambda: j.record("k"),
@@ -401,7 +401,7 @@ def contend(path: str, *, provider: str, method: str) -> None:
                 if method == "append":
                     j.append("s", index, op_id=f"{number}-{index}")
                 else:
-                    j.effect((number, index), run=lambda: index, reconcile=lambda _: None)  # noqa: B023 - called at once
+                    j.effect((number, index), run=lambda: index, reconcile=lambda: None)  # noqa: B023 - called at once
 
         threads = [threading.Thread(target=work, args=(number,)) for number in range(16)]
         for thread in threads:
@@ -416,7 +416,7 @@ def clear_and_rerun(path: str, *, provider: str, key: Any) -> None:
     effect_key = to_key(key)
     with journal.open(path) as j:
         j.clear_effect(effect_key, reason="retry")
-        outcome = j.effect(effect_key, run=os.getpid, reconcile=lambda _: None)
+        outcome = j.effect(effect_key, run=os.getpid, reconcile=lambda: None)
         assert isinstance(outcome, Accepted)
         report("accepted", proof=outcome.proof, via=outcome.via)
 
@@ -450,8 +450,8 @@ def try_values(path: str, *, provider: str) -> None:
         report("opened")
         attempts: dict[str, Callable[[], Any]] = {
             "append": lambda: j.append("s", deep, op_id="1"),
-            "effect": lambda: j.effect("e", run=lambda: deep, reconcile=lambda _: None),
-            "request": lambda: j.effect("q", run=lambda: 1, reconcile=lambda _: None, request=deep),
+            "effect": lambda: j.effect("e", run=lambda: deep, reconcile=lambda: None),
+            "request": lambda: j.effect("q", run=lambda: 1, reconcile=lambda: None, request=deep),
             "run_effect": lambda: j.run_effect("r", lambda: deep),
             "step": lambda: j.step("s", lambda: deep),
         }

@@ -70,7 +70,7 @@ class FileProvider(Generic[Proof]):
 
     def effect(self, j: Journal, key: Key) -> Any:
         """Deliver `key` as an effect with a lookup."""
-        return j.effect(key, run=lambda: self.deliver(key), reconcile=lambda _: self.look_up(key))
+        return j.effect(key, run=lambda: self.deliver(key), reconcile=lambda: self.look_up(key))
 
     def requests(self, key: Key) -> int:
         """Count the requests, including those that were deduplicated."""

@@ -62,7 +62,7 @@ class RefusedShop:
         self.shipped += 1
 
     def _intents(self, _event: Committed) -> list[Intent]:
-        lookup = (lambda _signal: self._found) if self._has_lookup else None
+        lookup = (lambda: self._found) if self._has_lookup else None
         return [
             Intent("charge", self._charge, reconcile=lookup, idempotent=3_600, permanent=DeclinedError),
             Intent("ship", self._ship, idempotent=False),

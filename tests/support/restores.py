@@ -36,7 +36,7 @@ class Shop:
         self.sent.append(what)
         return what
 
-    def find(self, _: object) -> str | None:
+    def find(self) -> str | None:
         return "mail" if "mail" in self.sent else None
 
     def lose(self, work: Callable[[], object] = lambda: None) -> None:

@@ -57,7 +57,7 @@ def test_event_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(app: Ap
     key = j.append("orders", {"to": "ann"}, op_id="a").effect_key("mail")
     leave_open(j, key)
     admin.resolve(key, NotPerformed("not in the provider's log"), **BY)
-    j.effect(key, run=lambda: "second", reconcile=lambda _: None)
+    j.effect(key, run=lambda: "second", reconcile=lambda: None)
     report_success_late(j, key, b'"first"')
 
     with pytest.raises(InvalidCompactionError, match="acknowledge"):
@@ -95,7 +95,7 @@ def test_retention_keeps_the_operation_of_a_low_level_effect(app: App, clock: Ma
     leave_open(j, key)
     Admin(j).resolve(key, NotPerformed("not in the provider's log"), **BY)
     if is_duplicate:
-        j.effect(key, run=lambda: "second", reconcile=lambda _: None)
+        j.effect(key, run=lambda: "second", reconcile=lambda: None)
         report_success_late(j, key, b'"first"')
 
     fast_forward(app, clock, until=3 * DAY)

@@ -59,7 +59,7 @@ def be_refused(shop: Shop, **options: Any) -> None:
 
 
 def look_up(shop: Shop, *, idempotent: Any = False) -> None:
-    send(shop, idempotent=idempotent, reconcile=lambda _: "found")
+    send(shop, idempotent=idempotent, reconcile=lambda: "found")
 
 
 def become_uncertain(shop: Shop) -> None:
@@ -286,7 +286,7 @@ def test_open_effect_is_no_longer_lost_once_its_lookup_finds_it(shop: Shop) -> N
 
 
 def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -> None:
-    def read_logs_and_find(_: object) -> str:
+    def read_logs_and_find() -> str:
         shop.j.confirm_restored(logs=shop.logs)
         return "found"
 
@@ -403,7 +403,7 @@ def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(sho
 def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window(shop: Shop) -> None:
     shop.lose()
     shop.j.confirm_restored()
-    send(shop, idempotent=600, reconcile=lambda _: "another mail")
+    send(shop, idempotent=600, reconcile=lambda: "another mail")
     assert outcome(shop) == "found-after-restore"
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
@@ -439,7 +439,7 @@ def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> N
     cursor = shop.j.head()
     shop.j.append("orders", Placed(), op_id="new")
     shop.j.confirm_restored(look_up_for=0)
-    intent = Intent("k", run=shop.send, reconcile=lambda _: "another mail")
+    intent = Intent("k", run=shop.send, reconcile=lambda: "another mail")
     shop.j.recover(cursor, intents=lambda _: [intent])
     assert shop.sent == ["mail"]
 

@@ -146,7 +146,7 @@ def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Sho
     def check() -> None:
         shop.j.confirm_restored(logs=shop.logs)
         for key in ("refused", "new"):
-            shop.j.effect(key, run=shop.send, reconcile=lambda _: "earlier mail")
+            shop.j.effect(key, run=shop.send, reconcile=lambda: "earlier mail")
             assert shop.doubt(key) == ("found-after-restore", "earlier mail")
 
     shop.lose(fail)
@@ -157,7 +157,7 @@ def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Sho
 
 def test_logged_refusal_of_an_idempotent_intent_does_not_explain_a_found_result(shop: Shop) -> None:
     def call(run: Callable[[], object]) -> None:
-        intent = Intent("k", run=run, reconcile=lambda _: "earlier mail", idempotent=WEEK)
+        intent = Intent("k", run=run, reconcile=lambda: "earlier mail", idempotent=WEEK)
         shop.j.recover(0, intents=lambda _: [intent])
 
     shop.lose(lambda: call(refuse))
@@ -168,7 +168,7 @@ def test_logged_refusal_of_an_idempotent_intent_does_not_explain_a_found_result(
 
 def test_window_can_end_and_be_reopened(shop: Shop) -> None:
     def looks_up() -> bool:
-        return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda _: "found") == Uncertain()
+        return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda: "found") == Uncertain()
 
     shop.lose()
     shop.j.confirm_restored()
@@ -214,7 +214,7 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
 
     def commits(stream: str) -> int:
         shop.j.append(stream, Placed(), op_id="1")
-        intents = [Intent((stream, n), run=shop.send, reconcile=lambda _: lookup()) for n in range(10)]
+        intents = [Intent((stream, n), run=shop.send, reconcile=lookup) for n in range(10)]
         kind = type(shop.j._store)
         with mock.patch.object(kind, "commit", autospec=True, side_effect=kind.commit) as commit:
             shop.j.recover(0, intents=lambda _: intents, stream=stream)
@@ -353,7 +353,7 @@ def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
 def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
     shop: Shop, is_undone: bool, requests: int
 ) -> None:
-    def find_slowly(_: object) -> None:
+    def find_slowly() -> None:
         shop.clock.advance(60)
         if is_undone:
             refuse()
@@ -456,7 +456,7 @@ def test_logged_decision_of_an_operator_overrules_a_logged_success(
     decide(shop)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    shop.j.effect("k", run=shop.send, reconcile=lambda _: "earlier mail")
+    shop.j.effect("k", run=shop.send, reconcile=lambda: "earlier mail")
     assert shop.doubt() == ("found-after-restore", "earlier mail")
 
 

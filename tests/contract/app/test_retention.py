@@ -403,7 +403,7 @@ def test_direct_calls_expire_but_low_level_effects_do_not(shop: Shop) -> None:
 
     j.clear_effect(("mail", 1), reason="send it again")
     j.append("reminders", 1, op_id="1")
-    settled = j.recover(intents=lambda _: [Intent(("mail", 2), lambda: 1, lambda _: None)])
+    settled = j.recover(intents=lambda _: [Intent(("mail", 2), lambda: 1, lambda: None)])
 
     assert (shop.mail(1), len(shop.runs), settled.reused) == (1, 5, 1)
 

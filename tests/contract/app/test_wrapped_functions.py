@@ -122,9 +122,9 @@ def test_body_that_ran_and_returned_a_coroutine_has_an_unknown_outcome(app: App)
 
 def test_run_that_never_started_has_failed(app: App) -> None:
     with pytest.raises(EffectFailedError, match="never awaited"):
-        app.journal.effect("mail", run=functools.partial(traced(send_async), 1), reconcile=lambda _: None)
+        app.journal.effect("mail", run=functools.partial(traced(send_async), 1), reconcile=lambda: None)
 
-    assert app.journal.effect("mail", run=lambda: "sent", reconcile=lambda _: None)
+    assert app.journal.effect("mail", run=lambda: "sent", reconcile=lambda: None)
 
 
 @pytest.mark.parametrize("function", [send_lazily, stream, functools.partial(send_lazily), LazySender()])
@@ -137,7 +137,7 @@ def test_generator_function_is_rejected_before_anything_is_written(app: App, fun
         lambda: app.effect(name="send")(function),
         lambda: charge.reconcile(function),
         lambda: app.around_job(function),
-        lambda: app.journal.effect("mail", run=run, reconcile=lambda _: None),
+        lambda: app.journal.effect("mail", run=run, reconcile=lambda: None),
         lambda: app.journal.effect("mail", run=lambda: 1, reconcile=function),
         lambda: app.journal.step("quote", run),
     ):

@@ -20,6 +20,7 @@ from journal import (
     Intent,
     NotPerformed,
     Uncertain,
+    current_attempt,
 )
 from tests.support.stubs import START, Boom, Clock, unused
 from tests.support.tasks import run_async
@@ -62,7 +63,7 @@ each_style = pytest.mark.parametrize("style", ["plain", "coroutine", "awaitable"
 )
 def test_reconcile_result_is_recorded(path: Path, style: str, answer: Any) -> None:
 
-    def reconcile(_: Any) -> Any:
+    def reconcile() -> Any:
         if isinstance(answer, NotPerformed):
             raise answer
         return answer
@@ -97,11 +98,12 @@ def test_signal_has_key_attempt_and_deadline(path: Path, style: str) -> None:
             await a.effect(
                 ("k", 1),
                 run=unused(),
-                reconcile=styled(style, seen.append),
+                reconcile=styled(style, lambda: seen.append(current_attempt())),
                 reconcile_timeout=50,
             )
-            (signal,) = seen
-            assert (signal.key, signal.attempt, signal.first_at) == (("k", 1), 1, START)
+            (attempt,) = seen
+            signal = attempt.signal
+            assert (attempt.key, attempt.attempt, signal.first_at) == (("k", 1), 1, START)
             assert before + 50 <= signal.deadline <= time.monotonic() + 50
             assert signal.cancelled is True
 
@@ -111,13 +113,13 @@ def test_signal_has_key_attempt_and_deadline(path: Path, style: str) -> None:
 def test_async_reconcile_is_signalled_on_timeout(path: Path) -> None:
     late: list[Any] = []
 
-    async def reconcile(signal: Any) -> str:
-        late.append(await signal.wait(60))
+    async def reconcile() -> str:
+        late.append(await current_attempt().signal.wait(60))
         return "late"
 
-    async def in_time(signal: Any) -> str:
-        assert not signal.cancelled
-        assert await signal.wait(0.001) is False
+    async def in_time() -> str:
+        assert not current_attempt().signal.cancelled
+        assert await current_attempt().signal.wait(0.001) is False
         return "in time"
 
     async def main() -> None:
@@ -140,18 +142,18 @@ def test_async_reconcile_is_signalled_on_timeout(path: Path) -> None:
 def test_sync_reconcile_is_signalled_on_timeout(path: Path, style: str) -> None:
     signalled = threading.Event()
 
-    def reconcile(signal: Any) -> Any:
-        assert signal.wait(60)
+    def reconcile() -> Any:
+        assert current_attempt().signal.wait(60)
         signalled.set()
         return "late"
 
-    async def coroutine(signal: Any) -> Any:
-        while not signal.cancelled:  # noqa: ASYNC110 - this signal has only a blocking wait
+    async def coroutine() -> Any:
+        while not current_attempt().signal.cancelled:  # noqa: ASYNC110 - this signal has only a blocking wait
             await asyncio.sleep(0.001)
         signalled.set()
         return "late"
 
-    function = reconcile if style == "plain" else lambda signal: coroutine(signal)  # noqa: PLW0108 - must not be a coroutine function
+    function = reconcile if style == "plain" else lambda: coroutine()  # noqa: PLW0108 - must not be a coroutine function
 
     async def main() -> None:
         async with journal.open_async(path) as a:
@@ -160,7 +162,7 @@ def test_sync_reconcile_is_signalled_on_timeout(path: Path, style: str) -> None:
                 await a.effect("k", run=unused(), reconcile=function, reconcile_timeout=0.05)
             assert caught.value.reason == "reconcile-timeout"
             await asyncio.to_thread(wait_for, signalled)
-            again = await a.effect("k", run=unused(), reconcile=lambda _: "in time")
+            again = await a.effect("k", run=unused(), reconcile=lambda: "in time")
             assert again == Accepted("in time", "reconcile")
 
     run_async(main())
@@ -174,7 +176,7 @@ def test_reconcile_ignoring_deadline_is_cancelled_after_grace_period(path: Path)
             await leave_open(a)
             stopped = asyncio.Event()
 
-            async def reconcile(_: Any) -> None:
+            async def reconcile() -> None:
                 try:
                     await asyncio.Event().wait()
                 finally:
@@ -192,7 +194,7 @@ def test_reconcile_ignoring_deadline_is_cancelled_after_grace_period(path: Path)
 def test_reconcile_that_raises_records_nothing(path: Path, style: str) -> None:
     error = Boom("503")
 
-    def reconcile(_: Any) -> None:
+    def reconcile() -> None:
         raise error
 
     async def main() -> None:
@@ -211,19 +213,19 @@ def test_reconcile_that_raises_records_nothing(path: Path, style: str) -> None:
 def test_reconcile_continues_after_caller_is_cancelled(path: Path, style: str) -> None:
     entered, proceed = threading.Event(), threading.Event()
 
-    def reconcile(_: Any) -> str:
+    def reconcile() -> str:
         return "found"
 
-    def plain(signal: Any) -> str:
+    def plain() -> str:
         entered.set()
         wait_for(proceed)
-        return reconcile(signal)
+        return reconcile()
 
-    async def coroutine(signal: Any) -> str:
-        return await asyncio.to_thread(plain, signal)
+    async def coroutine() -> str:
+        return await asyncio.to_thread(plain)
 
-    def awaitable(signal: Any) -> Any:
-        return coroutine(signal)
+    def awaitable() -> Any:
+        return coroutine()
 
     function = {"plain": plain, "coroutine": coroutine, "awaitable": awaitable, "object": coroutine}[style]
 

@@ -47,15 +47,15 @@ class DeliveryLog:
 
     def find(self, key: Any) -> Callable[[Any], Any]:
 
-        def plain(_: Any) -> str:
+        def plain() -> str:
             self.lookups.append(key)
             if key not in self.delivered:
                 raise NotPerformed("no record")
             return f"proof of {key}"
 
-        async def coroutine(signal: Any) -> str:
+        async def coroutine() -> str:
             await asyncio.sleep(0)
-            return plain(signal)
+            return plain()
 
         return self._styled(plain, coroutine)
 

@@ -126,7 +126,7 @@ def test_not_performed_accepts_unprintable_cause(j: Journal) -> None:
 def test_accepted_effect_is_reused(j: Journal, via: Any) -> None:
     if via == "reconcile":
         leave_open(j, "k")
-    j.effect("k", run=lambda: "m-1", reconcile=lambda _: "m-1")
+    j.effect("k", run=lambda: "m-1", reconcile=lambda: "m-1")
     head = j.head()
     run, reconcile = unused(), unused()
 
@@ -372,7 +372,7 @@ def test_returning_not_performed_or_generator_is_rejected(j: Journal, returned: 
     with pytest.raises(EffectUnresolvedError) as effect:
         j.effect("e", run=lambda: returned, reconcile=unused())
     with pytest.raises(EffectUnresolvedError):
-        j.effect("e", run=unused(), reconcile=lambda _: returned)
+        j.effect("e", run=unused(), reconcile=lambda: returned)
     with pytest.raises(EffectUnresolvedError):
         j.run_effect("r", lambda: returned)
     with pytest.raises(TypeError):
@@ -392,7 +392,7 @@ def test_sync_api_rejects_returned_coroutine(path: Path) -> None:
         with pytest.raises(EffectUnresolvedError) as caught:
             j.effect("k", run=lambda: charge(7), reconcile=unused())
         with pytest.raises(EffectUnresolvedError):
-            j.effect("k", run=unused(), reconcile=lambda signal: charge(7))
+            j.effect("k", run=unused(), reconcile=lambda: charge(7))
         with pytest.raises(TypeError):
             j.step("s", lambda: charge(7), returns=str)
 
@@ -415,7 +415,7 @@ def test_unserializable_proof_from_reconcile_leaves_intent_open(
     head = j.head()
 
     with pytest.raises(EffectUnresolvedError) as caught:
-        j.effect("k", run=unused(), reconcile=lambda _: wrap(INVALID_PROOFS[name]))
+        j.effect("k", run=unused(), reconcile=lambda: wrap(INVALID_PROOFS[name]))
 
     assert (caught.value.key, caught.value.reason, j.head()) == ("k", "proof-rejected", head)
     assert j.effect("k", run=unused(), reconcile=Stub("m-1")) == Accepted("m-1", "reconcile")

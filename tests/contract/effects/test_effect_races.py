@@ -53,7 +53,7 @@ def test_recorded_result_that_does_not_decode_runs_nothing(j: Any, method: str) 
 def test_inconclusive_reconcile_returns_an_outcome_that_was_recorded_meanwhile(j: Journal, answer: Any) -> None:
     leave_open(j, "k", grace=60)
 
-    def reconcile(_: object) -> Any:
+    def reconcile() -> Any:
         j.resolve("k", Accepted("id"), expected_position=2, reason="checked")
         return Stub(answer)()
 
@@ -125,7 +125,7 @@ def test_invalid_record_with_a_valid_checksum_is_reported_as_corrupt(j: Any) -> 
 def test_effect_cannot_be_cleared_during_reconcile(j: Journal) -> None:
     leave_open(j, "k")
 
-    def reconcile(_: object) -> str:
+    def reconcile() -> str:
         return type(BackgroundCall(lambda: j.clear_effect("k", reason="r")).error()).__name__
 
     assert j.effect("k", run=unused(), reconcile=reconcile) == Accepted(EffectInFlightError.__name__, "reconcile")

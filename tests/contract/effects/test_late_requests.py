@@ -76,7 +76,7 @@ def test_grace_is_compared_with_the_start_of_reconcile(open_journal: Open, clock
     j = open_journal(uncertain_after_grace=True)
     leave_open(j, "k", grace=60)
 
-    def slow(_: object) -> None:
+    def slow() -> None:
         clock.advance(120 * SECOND)
 
     assert unresolved(j.effect, "k", run=unused(), reconcile=slow).reason == "too-early"
@@ -84,7 +84,11 @@ def test_grace_is_compared_with_the_start_of_reconcile(open_journal: Open, clock
 
 def test_grace_restarts_at_the_end_of_each_attempt(open_journal: Open, clock: Clock) -> None:
     j = open_journal(grace=60)
-    reconcile = Stub(NotPerformed("absent"))
+    signals = []
+
+    def reconcile() -> None:
+        signals.append(current_attempt().signal)
+        raise NotPerformed("absent")
 
     def time_out() -> None:
         clock.advance(30 * SECOND)
@@ -96,7 +100,7 @@ def test_grace_restarts_at_the_end_of_each_attempt(open_journal: Open, clock: Cl
         reasons.append(unresolved(j.effect, "k", run=time_out, reconcile=reconcile).reason)
 
     assert reasons == ["run-failed", "run-failed", "too-early"]
-    assert [(signal.first_at, signal.last_at) for (signal,) in reconcile.calls] == [
+    assert [(signal.first_at, signal.last_at) for signal in signals] == [
         (START, START),
         (START, START + 150 * SECOND),
     ]
@@ -281,7 +285,7 @@ def test_reconcile_runs_inline_or_in_one_reused_thread(inline: bool) -> None:
     with journal.open(":memory:", inline_reconcile=inline) as j:
         for key in "abcde":
             leave_open(j, key)
-            j.effect(key, run=unused(), reconcile=lambda _: threads.add(threading.current_thread()))
+            j.effect(key, run=unused(), reconcile=lambda: threads.add(threading.current_thread()))
 
     (thread,) = threads
     assert (thread is threading.current_thread()) is inline
@@ -291,8 +295,8 @@ def test_late_answer_of_an_inline_reconcile_is_ignored(open_journal: Open) -> No
     j = open_journal(inline_reconcile=True)
     leave_open(j, "k")
 
-    def give_up(signal: journal.Signal) -> None:
-        signal.wait(60)
+    def give_up() -> None:
+        current_attempt().signal.wait(60)
         raise NotPerformed
 
     error = unresolved(j.effect, "k", run=unused(), reconcile=give_up, reconcile_timeout=0.01)

@@ -55,7 +55,7 @@ def test_exiting_process_keeps_ownership_until_dead(path: Path) -> None:
 
         runs = threading.Event()
         j = journal.open({str(path)!r})
-        threading.Thread(target=lambda: j.effect("k", run=run, reconcile=lambda _: None), daemon=True).start()
+        threading.Thread(target=lambda: j.effect("k", run=run, reconcile=lambda: None), daemon=True).start()
         runs.wait()
     """
     called = unused()
@@ -169,7 +169,7 @@ def test_effect_of_killed_owner_is_reconciled(j: Journal, start_peer: Start, pro
     owner.kill()
     run = unused()
 
-    outcome = j.effect("k", run=run, reconcile=lambda _: provider.find("k"))
+    outcome = j.effect("k", run=run, reconcile=lambda: provider.find("k"))
 
     assert outcome == Accepted(owner.pid, "reconcile")
     assert run.count == 0
@@ -181,7 +181,7 @@ def test_effect_of_killed_owner_is_reconciled(j: Journal, start_peer: Start, pro
 def test_waiter_reconciles_when_owner_is_killed(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
     run = unused()
-    call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=lambda _: provider.find("k")))
+    call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=lambda: provider.find("k")))
     call.wait_until_blocked()
     owner.kill()
 
@@ -208,7 +208,7 @@ def test_owner_killed_before_delivery_leaves_effect_uncertain(
     owner.kill()
     run = unused()
 
-    assert j.effect("k", run=run, reconcile=lambda _: provider.find("k")) == Uncertain()
+    assert j.effect("k", run=run, reconcile=lambda: provider.find("k")) == Uncertain()
     assert (run.count, provider.deliveries("k")) == (0, [])
 
 
@@ -222,7 +222,7 @@ def test_new_handle_detects_dead_owner(
     j = open_journal()
 
     assert [(r.key, r.phase) for r in j.unfinished()] == [("k", "intent")]
-    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda: provider.find("k")) == Accepted(owner.pid, "reconcile")
 
 
 @pytest.mark.slow
@@ -234,7 +234,7 @@ def test_released_intent_is_reconciled_by_other_process(
     owner.send(command)
     assert owner.expect("raised")["error"] in ("EffectUnresolvedError", "KeyboardInterrupt")
 
-    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda: provider.find("k")) == Accepted(owner.pid, "reconcile")
     assert phases(j, "k") == ["intent", "released", "accepted"]
     owner.finish()
 
@@ -242,7 +242,7 @@ def test_released_intent_is_reconciled_by_other_process(
 @pytest.mark.slow
 def test_waiter_reconciles_when_owner_releases_intent(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
-    call = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")))
+    call = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda: provider.find("k")))
     call.wait_until_blocked()
     owner.send("raise")
 
@@ -258,7 +258,7 @@ def test_closed_handle_owns_no_intents(j: Journal, start_peer: Start, provider: 
     owner.expect("raised")
     owner.expect("closed")
 
-    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda: provider.find("k")) == Accepted(owner.pid, "reconcile")
     owner.finish()
 
 
@@ -272,7 +272,7 @@ def test_crash_during_reconcile_leaves_intent_open(j: Journal, start_peer: Start
     reconciler.kill()
 
     assert phases(j, "k") == ["intent"]
-    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda: provider.find("k")) == Accepted(owner.pid, "reconcile")
 
 
 @pytest.mark.slow
@@ -436,7 +436,7 @@ def test_forked_child_does_not_inherit_ownership(j: Journal, start_peer: Start, 
     owner.expect("running")
     owner.kill()
     try:
-        outcome = j.effect("k", run=unused(), reconcile=lambda _: provider.find("k"))
+        outcome = j.effect("k", run=unused(), reconcile=lambda: provider.find("k"))
         os.kill(child, 0)  # Raises if the child has exited.
     finally:
         os.kill(child, signal.SIGKILL)

@@ -7,29 +7,29 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectUnresolvedError, Found, Journal, NotPerformed, Uncertain
+from journal import Accepted, Attempt, EffectUnresolvedError, Found, Journal, NotPerformed, Uncertain, current_attempt
 from tests.support.journals import leave_failed, leave_open, phases
 from tests.support.stubs import START, Boom, Clock, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_for
 
 
-def test_signal_has_key_attempt_and_first_timestamp(j: Journal, clock: Clock) -> None:
+def test_lookup_sees_key_attempt_and_first_timestamp(j: Journal, clock: Clock) -> None:
     leave_failed(j, ("k", 1))
     clock.advance()
     leave_open(j, ("k", 1))
-    reconcile = Stub("m-1")
+    seen: list[Attempt] = []
 
-    j.effect(("k", 1), run=unused(), reconcile=reconcile)
+    j.effect(("k", 1), run=unused(), reconcile=lambda: seen.append(current_attempt()))
 
-    ((signal,),) = reconcile.calls
-    assert (signal.key, signal.attempt, signal.first_at) == (("k", 1), 2, START)
-    assert type(signal.key) is tuple
+    (attempt,) = seen
+    assert (attempt.key, attempt.attempt, attempt.signal.first_at) == (("k", 1), 2, START)
+    assert type(attempt.key) is tuple
 
 
 def test_signal_deadline_uses_monotonic_clock(j: Journal) -> None:
     leave_open(j, "k")
     before = time.monotonic()
-    reconcile = Stub(lambda signal: signal.deadline)
+    reconcile = Stub(lambda: current_attempt().signal.deadline)
 
     outcome = j.effect("k", run=unused(), reconcile=reconcile, reconcile_timeout=100.5)
 
@@ -40,7 +40,11 @@ def test_signal_deadline_uses_monotonic_clock(j: Journal) -> None:
 def test_signal_is_not_cancelled_before_the_deadline(j: Journal) -> None:
     leave_open(j, "k")
 
-    outcome = j.effect("k", run=unused(), reconcile=lambda s: [s.cancelled, s.wait(0), s.wait(0.01), s.cancelled])
+    def reconcile() -> list[bool]:
+        signal = current_attempt().signal
+        return [signal.cancelled, signal.wait(0), signal.wait(0.01), signal.cancelled]
+
+    outcome = j.effect("k", run=unused(), reconcile=reconcile)
 
     assert outcome == Accepted([False, False, False, False], "reconcile")
 
@@ -49,7 +53,7 @@ def test_default_deadline_is_thirty_seconds(j: Journal) -> None:
     leave_open(j, "k")
     before = time.monotonic()
 
-    outcome = j.effect("k", run=unused(), reconcile=lambda signal: signal.deadline)
+    outcome = j.effect("k", run=unused(), reconcile=lambda: current_attempt().signal.deadline)
 
     assert isinstance(outcome, Accepted)
     assert before + 30 <= outcome.proof <= time.monotonic() + 30
@@ -63,7 +67,8 @@ def time_out_reconcile(
     signal_values: list[Any] = []
     blocker = BlockingStub(answer)
 
-    def reconcile(signal: Any) -> Any:
+    def reconcile() -> Any:
+        signal = current_attempt().signal
         signal_values.append(signal.wait(TIMEOUT_SECONDS))
         signal_values.append(signal.cancelled)
         return blocker()
@@ -123,7 +128,12 @@ def test_late_result_does_not_affect_next_reconcile(j: Journal) -> None:
 def test_delayed_result_before_deadline_is_accepted(j: Journal) -> None:
     leave_open(j, "k")
 
-    outcome = j.effect("k", run=unused(), reconcile=lambda s: s.wait(0.01) or "m-1", reconcile_timeout=TIMEOUT_SECONDS)
+    outcome = j.effect(
+        "k",
+        run=unused(),
+        reconcile=lambda: current_attempt().signal.wait(0.01) or "m-1",
+        reconcile_timeout=TIMEOUT_SECONDS,
+    )
 
     assert outcome == Accepted("m-1", "reconcile")
 
@@ -201,13 +211,12 @@ def test_reconcile_does_not_block_other_calls(j: Journal) -> None:
 
 def test_signal_is_usable_after_call_returns(j: Journal) -> None:
     leave_open(j, "k")
-    reconcile = Stub("m-1")
+    seen: list[Attempt] = []
 
-    j.effect("k", run=unused(), reconcile=reconcile)
+    j.effect("k", run=unused(), reconcile=lambda: seen.append(current_attempt()))
 
-    ((signal,),) = reconcile.calls
-    assert signal.key == "k"
-    assert signal.cancelled in (True, False)
+    (attempt,) = seen
+    assert attempt.signal.cancelled
 
 
 def test_close_waits_for_a_reconcile_in_flight(open_journal: Callable[..., Journal]) -> None:
@@ -252,7 +261,7 @@ def test_error_has_the_stored_record_if_the_release_was_not_committed(open_journ
     times.append(START)
 
     with pytest.raises(EffectUnresolvedError) as caught:
-        j.effect("k", run=unused(), reconcile=lambda _: 1 / 0)
+        j.effect("k", run=unused(), reconcile=lambda: 1 / 0)
 
     assert phases(j, "k") == ["intent"]
     assert caught.value.record == j.record("k")

@@ -80,7 +80,7 @@ def test_different_requests_have_different_fingerprints(j: Journal, name: str) -
 def test_call_without_request_never_conflicts(j: Journal, phase: str) -> None:
     LEAVE[phase](j, "k", request={"amount": 1})
 
-    j.effect("k", run=lambda: "proof", reconcile=lambda _: "proof")
+    j.effect("k", run=lambda: "proof", reconcile=lambda: "proof")
 
 
 def test_effect_recorded_without_request_accepts_any(j: Journal) -> None:

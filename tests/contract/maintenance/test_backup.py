@@ -210,7 +210,7 @@ def test_effects_performed_after_backup_are_not_repeated(
     keys = [("mail", number) for number in range(6)]
 
     def send(on: Journal, key: tuple[str, int]) -> Any:
-        return on.effect(key, run=lambda: provider.deliver(key), reconcile=lambda _: provider.find(key))
+        return on.effect(key, run=lambda: provider.deliver(key), reconcile=lambda: provider.find(key))
 
     for key in keys[:3]:
         send(j, key)
@@ -354,7 +354,7 @@ def test_recovery_of_unconfirmed_copy_accepts_and_runs_no_new_effect(
         if number == 3:
             return [Intent("nobody", unused())]
         key = ("mail", number)
-        return [Intent(key, lambda: provider.deliver(key), lambda _: prove(key))]
+        return [Intent(key, lambda: provider.deliver(key), lambda: prove(key))]
 
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
 
@@ -380,7 +380,7 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
 
     def intents(committed: Any) -> list[Intent]:
         key = committed.op_id
-        return [Intent(key, lambda: provider.deliver(key), lambda _: find(key), grace=30)]
+        return [Intent(key, lambda: provider.deliver(key), lambda: find(key), grace=30)]
 
     append(j, "unsent")
     append(j, "sent")

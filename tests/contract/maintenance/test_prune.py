@@ -69,7 +69,7 @@ def test_unaccepted_effects_are_not_pruned(j: Journal, clock: Clock, leave: Call
 def test_cutoff_is_exclusive_and_uses_last_event(j: Journal, clock: Clock) -> None:
     leave_open(j, "k")
     settled = clock.advance(DAY)
-    assert j.effect("k", run=unused(), reconcile=lambda signal: "found") == Accepted("found", "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda: "found") == Accepted("found", "reconcile")
 
     assert j.prune_effects(settled_before=settled) == 0
     assert j.prune_effects(settled_before=settled + 1) == 1

@@ -83,7 +83,7 @@ def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path) -> None:
 
     def intents(_: Committed) -> list[Intent]:
         BackgroundCall(app.close).result()
-        return [Intent("mail", run=list, reconcile=lambda _: None)]
+        return [Intent("mail", run=list, reconcile=lambda: None)]
 
     app.journal.append("s", 1, op_id="1")
     app.journal.consume("mail", intents=intents, start="beginning")

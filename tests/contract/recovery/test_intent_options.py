@@ -122,7 +122,7 @@ def test_failure_of_a_nested_effect_is_not_permanent(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("idempotent", [False, "forever"])
-@pytest.mark.parametrize("reconcile", [None, lambda _: None])
+@pytest.mark.parametrize("reconcile", [None, lambda: None])
 def test_idempotent_decides_whether_an_attempt_is_repeated(j: Journal, idempotent: Any, reconcile: object) -> None:
     order(j, "1")
     j.recover(intents=mail(raising(Boom()), idempotent=idempotent, reconcile=reconcile))

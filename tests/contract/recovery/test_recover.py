@@ -17,6 +17,7 @@ from journal import (
     NotPerformed,
     Settled,
     Uncertain,
+    current_attempt,
 )
 from journal.errors import EffectConflictError, EffectInFlightError, InvalidCursorError
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
@@ -473,7 +474,10 @@ def test_unresolved_effect_is_reconciled_by_the_next_recovery(j: Journal) -> Non
 
 @pytest.mark.parametrize(
     "reconcile,seconds,reason",
-    [(Stub(Boom("down")), TIMEOUT_SECONDS, "reconcile-failed"), (lambda s: s.wait(60), 0.05, "reconcile-timeout")],
+    [
+        (Stub(Boom("down")), TIMEOUT_SECONDS, "reconcile-failed"),
+        (lambda: current_attempt().signal.wait(60), 0.05, "reconcile-timeout"),
+    ],
     ids=["raises", "overruns"],
 )
 def test_reconcile_failure_stops_recovery(j: Journal, reconcile: Any, seconds: float, reason: str) -> None:
@@ -1109,7 +1113,7 @@ def test_generator_resumes_only_after_yielded_intent_runs(j: Journal) -> None:
 
     def intents(committed: Committed) -> Iterable[Intent]:
         for source in committed.data:
-            yield Intent(("mail", source), run=lambda: send(source), reconcile=lambda signal: None)  # noqa: B023 - late binding is under test
+            yield Intent(("mail", source), run=lambda: send(source), reconcile=lambda: None)  # noqa: B023 - late binding is under test
 
     j.recover(intents=intents)
 

@@ -190,7 +190,7 @@ def test_refusal_that_may_come_from_a_gateway_is_retried_instead_of_looked_up(sh
 
 
 def test_call_sleeps_until_the_refusal_is_final_if_max_sleep_allows_it(shop: Shop) -> None:
-    def answer_after_the_period(_: object) -> None:
+    def answer_after_the_period() -> None:
         shop.clock.advance(1)
         raise NotPerformed
 

@@ -69,7 +69,7 @@ def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
     j = open_journal(clock=lambda: START)
     j.append("orders", 1, op_id="1")
 
-    def find(_signal: Any) -> None:
+    def find() -> None:
         raise RetryAfter(30)
 
     intent = Intent("mail", raising(Boom()), reconcile=find)

@@ -129,8 +129,8 @@ class Ledger:
             intents.append(intent)
         return intents
 
-    def _reconcile(self, _signal: object) -> str:
+    def _reconcile(self) -> str:
         return self._look_up()
 
-    async def _reconcile_async(self, _signal: object) -> str:
+    async def _reconcile_async(self) -> str:
         return await asyncio.to_thread(self._look_up)

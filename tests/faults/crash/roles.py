@@ -123,7 +123,7 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
         key = key_of(committed)
         if committed.data.kind == "idempotent":
             return [Intent(key, run=lambda: self.find(key) or self.deliver(key))]
-        return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda _: self.find(key))]
+        return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda: self.find(key))]
 
     def open(self) -> Journal:
         return journal.open(self.path, events=Work, wait_timeout=WAIT_SECONDS, grace=0)

@@ -19,7 +19,7 @@ from tests.faults.crash.support.state import check_all, count, recover
 CALLERS = 8
 
 
-def unexpected_reconcile(signal: object) -> None:
+def unexpected_reconcile() -> None:
     raise AssertionError("reconcile must not be called")
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, Signal
+from journal import Accepted, current_attempt
 from journal.errors import JournalFullError
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import lmdb_of
@@ -70,8 +70,8 @@ def work(path: pathlib.Path, outside: pathlib.Path, name: str) -> int:
     return count
 
 
-def unexpected_reconcile(signal: Signal) -> None:
-    raise AssertionError(f"{signal.key} was reconciled, so its outcome had not been recorded")
+def unexpected_reconcile() -> None:
+    raise AssertionError(f"{current_attempt().key} was reconciled, so its outcome had not been recorded")
 
 
 def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[str, str]], dict[str, Any], list[str]]:

@@ -25,7 +25,7 @@ def settle(j: journal.Journal, workspace: Workspace, number: int) -> bool:
         j.effect(
             ("k", number),
             run=lambda: provider.deliver(key),
-            reconcile=lambda signal: provider.find(key),
+            reconcile=lambda: provider.find(key),
         )
     except EffectPrunedError:
         return True

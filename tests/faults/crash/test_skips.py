@@ -45,7 +45,7 @@ def serve(location: str, directory: Path, concurrency: int) -> None:
         return Intent(
             event.effect_key(step),
             partial(run, event.op_id, step),
-            reconcile=lambda _: provider.look_up((event.op_id, step)),
+            reconcile=lambda: provider.look_up((event.op_id, step)),
             grace=0,
         )
 

@@ -136,7 +136,7 @@ def try_all(workspace: Workspace, j: journal.Journal) -> ProbeResults:
     return ProbeResults(
         append=attempt(lambda: j.append(STREAM, Delivery("authoritative"), op_id="tried")),
         effect=attempt(
-            lambda: j.effect(key, run=run, reconcile=lambda _: service.lookup(workspace.provider("queryable"), key))
+            lambda: j.effect(key, run=run, reconcile=lambda: service.lookup(workspace.provider("queryable"), key))
         ),
         phase=record.phase if record else None,
         pids=pids,

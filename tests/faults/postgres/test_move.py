@@ -275,7 +275,7 @@ def in_use(location: str) -> Iterator[None]:
 
 
 def test_owner_that_died_before_the_move_counts_as_ended(new_pair: Any) -> None:
-    def not_performed(_: object) -> None:
+    def not_performed() -> None:
         raise journal.NotPerformed("not found")
 
     source, target = new_pair()

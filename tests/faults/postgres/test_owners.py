@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from journal import Journal
+from journal import Journal, current_attempt
 from journal.errors import EffectInFlightError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
@@ -62,10 +62,11 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
         now = j.history(key)[0].at + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9 - key.endswith("early")
         return j.effect(key, run=lambda: provider.deliver(key), reconcile=reconcile)
 
-    def reconcile(signal: Any) -> int | None:
+    def reconcile() -> int | None:
         nonlocal now
         now += 3_600 * 10**9
-        return provider.find(signal.key) if signal.key.startswith("none") else provider.look_up(signal.key)
+        key = str(current_attempt().key)
+        return provider.find(key) if key.startswith("none") else provider.look_up(key)
 
     owner = processes.start(hosts.own, proxy.url, provider, list(OUTCOMES))
     owner.receive()

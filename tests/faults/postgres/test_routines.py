@@ -74,7 +74,7 @@ def traffic(url: str, provider: FileProvider) -> Iterator[Callable[[], None]]:
             while not stop.is_set():
                 key = f"charge-{counts[index]}"
                 j.append("traffic", key, op_id=key)
-                j.effect(key, run=partial(provider.deliver, key), reconcile=lambda _: None)
+                j.effect(key, run=partial(provider.deliver, key), reconcile=lambda: None)
                 counts[index] += 1
 
     def wait_for_progress() -> None:

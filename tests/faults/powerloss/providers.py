@@ -46,7 +46,7 @@ class Providers:
                 raise failures.pop()
             return f"for {name}"
 
-        def reconcile(_signal: object) -> Any:
+        def reconcile() -> Any:
             if self.deliveries[name]:
                 return Found(f"for {name}")
             if kind == "authoritative":

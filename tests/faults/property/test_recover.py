@@ -47,7 +47,7 @@ class Providers:
 
     def intent(self, number: int) -> Intent:
         number %= len(self.kinds)
-        reconcile = None if self.kinds[number] in DEDUPLICATING else lambda signal: self.find(number)
+        reconcile = None if self.kinds[number] in DEDUPLICATING else lambda: self.find(number)
         return Intent(("k", number), lambda: self.run(number), reconcile)
 
     def run(self, number: int) -> str:
@@ -73,13 +73,13 @@ class Providers:
         for number, kind in enumerate(self.kinds):
             key = ("k", number)
             if kind == "accepted":
-                j.effect(key, run=lambda: "before", reconcile=lambda signal: None)
+                j.effect(key, run=lambda: "before", reconcile=lambda: None)
             elif kind == "failed":
                 with pytest.raises(EffectFailedError):
-                    j.effect(key, run=raising(NotPerformed("before")), reconcile=lambda signal: None)
+                    j.effect(key, run=raising(NotPerformed("before")), reconcile=lambda: None)
             elif kind in LEFT_OPEN:
                 with pytest.raises(EffectUnresolvedError):
-                    j.effect(key, run=raising(Boom("before")), reconcile=lambda signal: None)
+                    j.effect(key, run=raising(Boom("before")), reconcile=lambda: None)
 
 
 def recover(

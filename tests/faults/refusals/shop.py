@@ -128,7 +128,7 @@ class Shop:
         intent = Intent(
             event.effect_key("charge"),
             run=self._world.charge,
-            reconcile=lambda _: self._world.look_up(),
+            reconcile=self._world.look_up,
             idempotent=WINDOW_SECONDS["recover"],
             permanent=RefusedError,
         )

@@ -267,7 +267,7 @@ class Service:
         return Intent(
             order.name,
             run=partial(self.provider.send, order),
-            reconcile=(lambda _: self.provider.look_up(order)) if order.kind in LOOKUP_KINDS else None,
+            reconcile=(lambda: self.provider.look_up(order)) if order.kind in LOOKUP_KINDS else None,
             idempotent="forever" if order.kind == "idempotent" else False,
         )
 

@@ -133,7 +133,7 @@ class Service:
                 time.sleep(POLL_SECONDS)
         return request
 
-    def _look_up(self, request: str, _signal: object) -> str:
+    def _look_up(self, request: str) -> str:
         if request not in read_ledger(self._directory):
             raise NotPerformed("not in the ledger")
         return request

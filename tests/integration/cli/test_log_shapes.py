@@ -197,7 +197,7 @@ def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, sha
         for _ in range(2):
             j.effect("receipt", run=lambda: sent.append("receipt"))
             with pytest.raises(journal.EffectUnresolvedError):
-                j.effect("refund", run=lambda: 1 / 0, reconcile=lambda _: 1 / 0)
+                j.effect("refund", run=lambda: 1 / 0, reconcile=lambda: 1 / 0)
         j.effect("letter", run=lambda: "sent")
         Admin(j).erase_effect("letter", actor="ann", reason="asked")
     log = tmp_path / "log"

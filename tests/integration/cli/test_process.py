@@ -96,7 +96,7 @@ def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) 
     path = str(tmp_path / "journal")
     with journal.open(path) as j, pytest.raises(journal.EffectUnresolvedError):
         j.append("Käse", 1, op_id="1")
-        j.effect("Brötchen", run=lambda: 1 / 0, reconcile=lambda _signal: None)
+        j.effect("Brötchen", run=lambda: 1 / 0, reconcile=lambda: None)
     commands = (
         ["show", path, "Brötchen"],
         ["effects", path, "--unfinished", "--prefix", "Bröt"],
@@ -126,7 +126,7 @@ def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) 
 @pytest.mark.parametrize("command", ["log", "effects --unfinished", "show charge"])
 def test_closed_standard_stream_does_not_change_the_status(tmp_path: Path, command: str, closed: str) -> None:
     with journal.open(tmp_path / "journal") as j, pytest.raises(journal.EffectUnresolvedError):
-        j.effect("charge", run=lambda: 1 / 0, reconcile=lambda _signal: None)
+        j.effect("charge", run=lambda: 1 / 0, reconcile=lambda: None)
     name, *options = command.split()
     arguments = [sys.executable, "-c", COMMAND, name, str(tmp_path / "journal"), *options]
 
@@ -301,7 +301,7 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
         j.append("orders", 0, op_id="0")  # The log begins before the crash.
         subprocess.run([sys.executable, "-c", killed, path], check=True)
         with pytest.raises(EffectUnresolvedError):
-            j.effect("mail-7", run=lambda: "msg-1", reconcile=lambda signal: 1 / 0)
+            j.effect("mail-7", run=lambda: "msg-1", reconcile=lambda: 1 / 0)
         j.append("orders", 1, op_id="1")
 
     (found,) = audit_findings(path, log)

@@ -162,8 +162,8 @@ def unsettled(path: Path) -> Path:
     with journal.open(path) as j:
         for key in ("charge", "mail"):
             with pytest.raises(journal.EffectUnresolvedError):
-                j.effect(key, run=time_out, reconcile=lambda _signal: None)
-        j.effect("mail", run=time_out, reconcile=lambda _signal: None)
+                j.effect(key, run=time_out, reconcile=lambda: None)
+        j.effect("mail", run=time_out, reconcile=lambda: None)
     return path
 
 
@@ -234,7 +234,7 @@ def run():
     sys.stdin.read()
 
 with journal.open(sys.argv[1]) as j:
-    j.effect("charge", run=run, reconcile=lambda signal: None)
+    j.effect("charge", run=run, reconcile=lambda: None)
 """
 
 

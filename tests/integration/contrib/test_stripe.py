@@ -86,7 +86,7 @@ def test_recover_stops_at_a_lost_charge_whose_customer_has_left(
             Intent(
                 event.effect_key("charge"),
                 run=lambda: charge(event.op_id),
-                reconcile=lambda _: find_charge(event.op_id),
+                reconcile=lambda: find_charge(event.op_id),
                 idempotent=WINDOW,
                 permanent=stripe.InvalidRequestError,
                 on_uncertain="continue",

@@ -9,7 +9,7 @@ import journal
 
 
 def intents(committed: journal.Committed) -> list[journal.Intent]:
-    return [journal.Intent(committed.effect_key("charge", 0), run=lambda: "receipt", reconcile=lambda _signal: None)]
+    return [journal.Intent(committed.effect_key("charge", 0), run=lambda: "receipt", reconcile=lambda: None)]
 
 
 def peak_bytes(path: Path, operations: int) -> int:

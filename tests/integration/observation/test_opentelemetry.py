@@ -83,9 +83,9 @@ def test_run_and_reconcile_create_spans_in_the_callers_trace(tmp_path: Path, tel
     with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
         with telemetry.tracers.get_tracer("test").start_as_current_span("request") as request:
             with pytest.raises(EffectUnresolvedError):
-                j.effect(("mail", 7), run=time_out, reconcile=lambda signal: None)
+                j.effect(("mail", 7), run=time_out, reconcile=lambda: None)
             for _ in range(2):
-                j.effect(("mail", 7), run=time_out, reconcile=lambda signal: "msg-7")
+                j.effect(("mail", 7), run=time_out, reconcile=lambda: "msg-7")
         journal_id = j.journal_id
 
     unresolved, accepted, _ = telemetry.spans
@@ -112,7 +112,7 @@ def test_failed_reconcile_records_a_duration(tmp_path: Path, telemetry: Telemetr
     with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
         for _ in range(2):
             with pytest.raises(EffectUnresolvedError):
-                j.effect("mail-7", run=time_out, reconcile=lambda signal: time_out())
+                j.effect("mail-7", run=time_out, reconcile=time_out)
 
     assert telemetry.counts("journal.effect.duration") == {"unresolved": 2}
 
@@ -129,7 +129,7 @@ def test_histogram_has_subsecond_buckets(tmp_path: Path, telemetry: Telemetry) -
 def test_manual_resolution_is_counted_without_a_span(tmp_path: Path, telemetry: Telemetry) -> None:
     with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
         with pytest.raises(EffectUnresolvedError):
-            j.effect("mail-7", run=time_out, reconcile=lambda signal: None)
+            j.effect("mail-7", run=time_out, reconcile=lambda: None)
         j.resolve("mail-7", Accepted("msg-7"), expected_position=2, reason="seen in the outbox")
 
     assert len(telemetry.spans) == 1
@@ -145,7 +145,7 @@ def test_concurrent_tasks_keep_their_own_traces(tmp_path: Path, telemetry: Telem
             return number
 
         with tracer.start_as_current_span(f"request {number}"):
-            await a.effect(f"mail-{number}", run=run, reconcile=lambda signal: None)
+            await a.effect(f"mail-{number}", run=run, reconcile=lambda: None)
 
     async def main() -> None:
         async with journal.open_async(tmp_path / "journal", logger=telemetry.logger()) as a:

@@ -49,7 +49,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         j.append("orders", {"order": 7}, op_id="order-7")
         j.run_effect("mail-7", lambda: "msg-7")
         with pytest.raises(EffectFailedError):
-            j.effect("charge-7", run=reject, reconcile=lambda signal: None)
+            j.effect("charge-7", run=reject, reconcile=lambda: None)
         j.step("plan-7", lambda: 7)
 
         found = scrape(registry, tmp_path / "one")

@@ -23,4 +23,6 @@ class Rename(NamedTuple):
 
 RENAMES: dict[str, list[Rename]] = {}
 
-EDITS: dict[str, list[Edit]] = {}
+EDITS: dict[str, list[Edit]] = {
+    "v1.0.0rc3": [Edit("common.py", "lambda signal: function()", "function")],
+}

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 import journal
-from journal import Accepted, Committed, Intent, Settled, Signal
+from journal import Accepted, Committed, Intent, Settled
 from tests.support.lines import append_line
 
 JOURNAL = os.environ.get("PAYMENTS_JOURNAL", "")
@@ -51,7 +51,7 @@ def intents(committed: Committed) -> list[Intent]:
         record_event("running", name=payment.name)
         return call_provider(f"/deliveries/{payment.name}", {"cents": payment.cents})["id"]
 
-    def reconcile(signal: Signal) -> Any:
+    def reconcile() -> Any:
         return next(iter(call_provider(f"/deliveries/{payment.name}")["ids"]), None)
 
     return [Intent(key_of(payment.name), run, reconcile)]

@@ -57,7 +57,7 @@ def test_grace_prevents_duplicates_from_late_requests(tmp_path: Path, grace: int
 
     def charge(key: str) -> None:
         with contextlib.suppress(journal.EffectUnresolvedError):
-            j.effect(key, run=lambda: request(b"charge"), reconcile=lambda _: request(None))
+            j.effect(key, run=lambda: request(b"charge"), reconcile=lambda: request(None))
 
     clock = ManualClock()
     with Provider() as provider, journal.open(tmp_path, grace=grace, clock=clock) as j, ThreadPoolExecutor(40) as pool:

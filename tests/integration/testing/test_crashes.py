@@ -34,7 +34,7 @@ from tests.integration.testing import shop
 KEY = "charge-7"
 
 
-def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[Any], Any] | None) -> None:
+def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[], Any] | None) -> None:
 
     def intents(_committed: journal.Committed) -> list[Intent]:
         return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile)]
@@ -47,9 +47,7 @@ def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[Any],
 def test_correct_reconcile_never_duplicates_or_loses() -> None:
     provider = FakeProvider()
 
-    report = crash_points(
-        partial(charge_service, provider=provider, reconcile=lambda signal: provider.find(KEY)), provider
-    )
+    report = crash_points(partial(charge_service, provider=provider, reconcile=lambda: provider.find(KEY)), provider)
 
     assert (report.duplicated, report.lost, report.overlooked, report.unreached, report.skipped) == ([], [], [], [], 0)
     assert {violation.key for violation in report.uncertain} == {KEY}
@@ -65,14 +63,14 @@ def test_correct_reconcile_never_duplicates_or_loses() -> None:
 def test_deduplication_or_proof_of_absence_leaves_nothing_uncertain(
     provider: FakeProvider, has_reconcile: bool
 ) -> None:
-    reconcile = (lambda signal: provider.find(KEY)) if has_reconcile else None
+    reconcile = (lambda: provider.find(KEY)) if has_reconcile else None
 
     report = crash_points(partial(charge_service, provider=provider, reconcile=reconcile), provider, points_max=10)
 
     assert (report.duplicated, report.lost, report.uncertain) == ([], [], [])
 
 
-def assume_not_performed(_signal: object) -> None:
+def assume_not_performed() -> None:
     raise NotPerformed("assumed without checking")
 
 
@@ -90,10 +88,10 @@ def test_treating_not_found_as_not_performed_duplicates_a_late_request() -> None
         report.check()
 
 
-def unsafe_reconcile(find: Callable[[str], str | int | None]) -> Callable[[Any], Any]:
+def unsafe_reconcile(find: Callable[[str], str | int | None]) -> Callable[[], Any]:
     """Return a `reconcile` that wrongly treats "not found" as "not performed"."""
 
-    def reconcile(_signal: object) -> str | int:
+    def reconcile() -> str | int:
         found = find(KEY)
         if found is None:
             raise NotPerformed("not found")
@@ -108,9 +106,7 @@ def test_crash_between_two_deliveries_on_one_line_loses_the_second(only_crash: C
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.effect(
-                KEY, run=lambda: (bank.deliver(KEY), mailer.deliver("mail"))[0], reconcile=lambda _: bank.find(KEY)
-            )
+            j.effect(KEY, run=lambda: (bank.deliver(KEY), mailer.deliver("mail"))[0], reconcile=lambda: bank.find(KEY))
 
     report = crash_points(scenario, bank, mailer)
 
@@ -157,7 +153,7 @@ def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int]
         with journal.open(path, grace=0) as j:
             if j.record(KEY) is None:
                 with contextlib.suppress(journal.EffectFailedError):
-                    j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
+                    j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda: bank.find(KEY))
             word = "declined" if j.unfinished() else "receipt"
             j.run_effect(word, lambda: mailer.deliver(word))
 
@@ -180,7 +176,7 @@ def test_swallowed_error_is_lost_without_a_crash(provider: FakeProvider) -> None
     def scenario(path: str) -> None:
         provider.fail_next(is_done=False)
         with journal.open(path, grace=0) as j:
-            j.effect(KEY, run=send, reconcile=lambda _: provider.find(KEY))
+            j.effect(KEY, run=send, reconcile=lambda: provider.find(KEY))
 
     report = crash_points(scenario, provider, points_max=5)
 
@@ -268,7 +264,7 @@ def test_treating_a_timeout_as_not_performed_raises(error: type[Exception] | Non
     def scenario(path: str) -> None:
         provider.fail_next(TimeoutError)
         with journal.open(path) as j, contextlib.suppress(journal.EffectFailedError):
-            j.effect(KEY, run=send, reconcile=lambda _: provider.find(KEY))
+            j.effect(KEY, run=send, reconcile=lambda: provider.find(KEY))
 
     with pytest.raises(RuntimeError, match=r"even without a crash; .* let `run` propagate"):
         crash_points(scenario, provider)
@@ -279,7 +275,7 @@ def test_scenario_may_exit_while_an_effect_is_uncertain() -> None:
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            charge = j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
+            charge = j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda: bank.find(KEY))
             if not isinstance(charge, journal.Accepted):
                 sys.exit("settle it first")
             j.run_effect("receipt", lambda: mailer.deliver("receipt"))
@@ -296,7 +292,7 @@ def test_exception_while_an_effect_is_uncertain_raises() -> None:
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            charge = j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda _: provider.find(KEY))
+            charge = j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda: provider.find(KEY))
             assert charge.proof  # type: ignore[union-attr]  # the bug under test
 
     with pytest.raises(RuntimeError, match=r"(?s)after crash 1 .* no attribute 'proof'.*call `sys.exit`"):
@@ -308,9 +304,9 @@ def test_delivery_made_only_after_a_crash_is_duplicated() -> None:
 
     def scenario(path: str, again: FakeProvider) -> None:
         with journal.open(path) as j:
-            charge = j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
+            charge = j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda: bank.find(KEY))
             if not isinstance(charge, journal.Accepted):
-                j.effect("again", run=lambda: again.deliver("again"), reconcile=lambda _: again.find("again"))
+                j.effect("again", run=lambda: again.deliver("again"), reconcile=lambda: again.find("again"))
 
     report = crash_points(partial(scenario, again=bank), bank, points_max=1)
 
@@ -320,7 +316,7 @@ def test_delivery_made_only_after_a_crash_is_duplicated() -> None:
     crash_points(partial(scenario, again=alerts), bank, points_max=1).check()
 
 
-def failing_reconcile(provider: FakeProvider, _signal: object) -> Any:
+def failing_reconcile(provider: FakeProvider) -> Any:
     found: Any = provider.find(KEY)
     return found and found["id"]
 
@@ -338,7 +334,7 @@ def test_failing_reconcile_leaves_the_effect_unsettled(only_crash: Callable[[int
         report.check()
 
 
-def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[Any], Any] | None, **options: Any) -> None:
+def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[], Any] | None, **options: Any) -> None:
     """Append operations "a" and "b" and recover one effect for each."""
 
     def intents(committed: journal.Committed) -> list[Intent]:
@@ -374,16 +370,16 @@ def reject_b(provider: FakeProvider, key: str) -> str:
     [
         (
             deliver_then_time_out,
-            lambda _: int("no answer"),
+            lambda: int("no answer"),
             "'a': 1 .* without a crash: reconcile-failed, ValueError: invalid",
         ),
         (deliver_then_misparse, None, "'a': 1 .* without a crash: TypeError: string indices"),
-        (reject_b, lambda _: None, "'b': 0 .* without a crash: BadAddress: no such address"),
+        (reject_b, lambda: None, "'b': 0 .* without a crash: BadAddress: no such address"),
     ],
     ids=["reconcile raises", "run raises", "permanent failure"],
 )
 def test_effect_unsettled_without_a_crash_is_reported_with_its_error(
-    run: Callable[..., Any], reconcile: Callable[[Any], Any] | None, message: str
+    run: Callable[..., Any], reconcile: Callable[[], Any] | None, message: str
 ) -> None:
     provider = FakeProvider(deduplicates=True)
 
@@ -398,7 +394,7 @@ def call_each(path: str, run: Callable[[str], Any]) -> None:
     with journal.open(path) as j:
         for key in "ab":
             with contextlib.suppress(journal.EffectFailedError):
-                j.effect(key, run=partial(run, key), reconcile=lambda _: None)
+                j.effect(key, run=partial(run, key), reconcile=lambda: None)
 
 
 @pytest.mark.slow(nightly=True)
@@ -406,7 +402,7 @@ def call_each(path: str, run: Callable[[str], Any]) -> None:
     "service",
     [
         partial(recover_two, reconcile=None, permanent=BadAddress),
-        partial(recover_two, reconcile=lambda _: None, permanent=BadAddress),
+        partial(recover_two, reconcile=lambda: None, permanent=BadAddress),
         call_each,
     ],
     ids=["passed", "passed with reconcile", "caught"],
@@ -421,8 +417,8 @@ def test_continuing_after_a_permanent_failure_passes(service: Callable[..., None
 def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
     provider = FakeProvider()
 
-    def reconcile(signal: journal.Signal) -> str | None:
-        return provider.find(signal.key) if signal.key == "a" else str(int("no answer"))
+    def reconcile() -> str | None:
+        return provider.find("a") if journal.current_attempt().key == "a" else str(int("no answer"))
 
     service = partial(recover_two, run=partial(reject_b, provider), reconcile=reconcile, permanent=BadAddress)
     report = crash_points(service, provider, points_max=10)
@@ -442,7 +438,7 @@ def test_uncertain_outcome_without_a_crash_passes(is_done: bool, exits: bool) ->
             for key in "ab":
                 while (record := j.record(key)) is None or record.phase == "intent":
                     with contextlib.suppress(journal.EffectUnresolvedError):
-                        j.effect(key, run=partial(provider.deliver, key), reconcile=lambda _: None)
+                        j.effect(key, run=partial(provider.deliver, key), reconcile=lambda: None)
                 if exits and list(j.effects(phase="uncertain")):
                     sys.exit("settle it first")
 
@@ -469,7 +465,7 @@ def test_duplicate_on_the_second_restart_is_detected() -> None:
         with journal.open(path) as j:
             for record in list(j.effects(phase="uncertain")):
                 j.clear_effect(record.key, reason="again")
-            j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda _: provider.find(KEY))
+            j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda: provider.find(KEY))
 
     assert [violation.count for violation in crash_points(scenario, provider, points_max=1).duplicated] == [2]
 
@@ -504,7 +500,7 @@ def test_concurrent_request_in_transit_is_not_overlooked(only_crash: Callable[[i
     only_crash(2)
 
     def settle(j: journal.Journal, key: str) -> None:
-        j.effect(key, run=lambda: provider.deliver(key), reconcile=lambda _: provider.find(key))
+        j.effect(key, run=lambda: provider.deliver(key), reconcile=lambda: provider.find(key))
 
     def scenario(path: str) -> None:
         with journal.open(path) as j, ThreadPoolExecutor(2) as threads:
@@ -607,7 +603,7 @@ def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> N
         return provider.deliver("a")
 
     def scenario(path: str) -> None:
-        intent = journal.Intent("a", charge, lambda _: provider.find("a"), idempotent=3_600, permanent=BadAddress)
+        intent = journal.Intent("a", charge, lambda: provider.find("a"), idempotent=3_600, permanent=BadAddress)
         with journal.open(path, grace=0) as j:
             j.append("orders", 1, op_id="1")
             j.recover("payments", intents=lambda _: [intent])
@@ -621,9 +617,7 @@ def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> N
 def test_reconcile_without_a_lookup_is_overlooked_but_passes() -> None:
     provider = FakeProvider()
 
-    report = crash_points(
-        partial(charge_service, provider=provider, reconcile=lambda signal: None), provider, points_max=5
-    )
+    report = crash_points(partial(charge_service, provider=provider, reconcile=lambda: None), provider, points_max=5)
 
     report.check()
     assert {(violation.key, violation.count) for violation in report.overlooked} == {(KEY, 1)}
@@ -646,7 +640,7 @@ def test_lookup_that_misses_a_delivery_fails_the_check(
     provider = FakeProvider()
     only_crash(2)
 
-    report = crash_points(partial(charge_service, provider=provider, reconcile=lambda _: lookup(provider)), provider)
+    report = crash_points(partial(charge_service, provider=provider, reconcile=lambda: lookup(provider)), provider)
 
     with pytest.raises(AssertionError, match=r"overlooked: 'charge-7': 1 .* queried a provider that had the delivery"):
         report.check()
@@ -659,7 +653,7 @@ def test_lookup_of_another_effects_key_fails_the_check(only_crash: Callable[[int
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             for key in (KEY, "refund-7"):
-                j.effect(key, run=partial(provider.deliver, key), reconcile=lambda _: provider.find("refund-7"))
+                j.effect(key, run=partial(provider.deliver, key), reconcile=lambda: provider.find("refund-7"))
 
     report = crash_points(scenario, provider)
 
@@ -679,7 +673,7 @@ def test_wrong_lookup_is_attributed_among_concurrent_reconciles(only_crash: Call
                 async def run() -> str:
                     return provider.deliver(key)
 
-                async def find(_: Any) -> str | None:
+                async def find() -> str | None:
                     answer = (
                         provider.find(wanted)
                         if caller == "coroutine"
@@ -703,8 +697,8 @@ def test_successful_lookup_is_not_attributed_to_another_effect(only_crash: Calla
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda _: None)
-            j.effect(KEY, run=lambda: (provider.deliver(KEY), mail())[0], reconcile=lambda _: provider.find(KEY))
+            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda: None)
+            j.effect(KEY, run=lambda: (provider.deliver(KEY), mail())[0], reconcile=lambda: provider.find(KEY))
             mail()
 
     report = crash_points(scenario, provider)
@@ -719,8 +713,8 @@ def test_empty_lookup_is_not_attributed_to_another_effect() -> None:
 
     def scenario(path: str) -> None:
         with journal.open(path, grace=0) as j:
-            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda _: None)
-            j.effect(KEY, run=lambda: (mail(), provider.deliver(KEY))[1], reconcile=lambda _: provider.find(KEY))
+            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda: None)
+            j.effect(KEY, run=lambda: (mail(), provider.deliver(KEY))[1], reconcile=lambda: provider.find(KEY))
             mail()
 
     report = crash_points(scenario, provider)
@@ -735,10 +729,10 @@ def test_lookup_is_not_attributed_to_another_provider(only_crash: Callable[[int]
 
     def scenario(path: str) -> None:
         def charge() -> object:
-            return j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
+            return j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda: bank.find(KEY))
 
         with journal.open(path) as j:
-            j.effect("mail", run=lambda: (mailer.deliver("mail"), charge())[0], reconcile=lambda _: None)
+            j.effect("mail", run=lambda: (mailer.deliver("mail"), charge())[0], reconcile=lambda: None)
             charge()
 
     report = crash_points(scenario, bank, mailer)
@@ -758,7 +752,7 @@ def test_duplicate_after_an_apparently_complete_recovery_is_detected(only_crash:
             if record and record.phase == "accepted" and not record.proof:
                 j.clear_effect("mail", reason="missing proof")
             run = partial(provider.deliver, "mail")
-            j.effect("mail", run=run, reconcile=lambda _: Found(None) if provider.find("mail") else None)
+            j.effect("mail", run=run, reconcile=lambda: Found(None) if provider.find("mail") else None)
 
     report = crash_points(scenario, provider)
 
@@ -806,7 +800,7 @@ def test_providers_that_share_a_key_need_a_prefix(only_crash: Callable[[int], No
 
     def scenario(path: str, name: Callable[[str], journal.Key]) -> None:
         with journal.open(path) as j:
-            j.effect(("charge", "7"), run=lambda: bank.deliver("7"), reconcile=lambda _: bank.find("7"))
+            j.effect(("charge", "7"), run=lambda: bank.deliver("7"), reconcile=lambda: bank.find("7"))
             j.run_effect(("mail", "7"), lambda: mailer.deliver(name("7")))
 
     def key_of(key: Any) -> journal.Key:
@@ -849,9 +843,9 @@ def test_work_after_an_uncertain_effect_is_unreached(maps_keys: bool) -> None:
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            charge = j.effect(("charge", 7), run=lambda: bank.deliver("order-7"), reconcile=lambda _: None)
+            charge = j.effect(("charge", 7), run=lambda: bank.deliver("order-7"), reconcile=lambda: None)
             if isinstance(charge, journal.Accepted):
-                j.effect("mail", run=lambda: mailer.deliver("mail"), reconcile=lambda _: None)
+                j.effect("mail", run=lambda: mailer.deliver("mail"), reconcile=lambda: None)
 
     key_of = {"order-7": ("charge", 7), "mail": "mail"}.__getitem__ if maps_keys else lambda key: key
     report = crash_points(scenario, bank, mailer, points_max=8, key_of=key_of)
@@ -868,7 +862,7 @@ def test_mismatched_keys_require_key_of(only_crash: Callable[[int], None]) -> No
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            charge = j.effect("charge", run=lambda: bank.deliver("charge"), reconcile=lambda _: None)
+            charge = j.effect("charge", run=lambda: bank.deliver("charge"), reconcile=lambda: None)
             is_paid = isinstance(charge, journal.Accepted)
             j.run_effect("mail", lambda: mailer.deliver("<mail>") if is_paid else "skipped")
 
@@ -887,7 +881,7 @@ def test_effect_uncertain_in_the_baseline_does_not_hide_a_loss(only_crash: Calla
         with journal.open(path) as j:
             for _ in range(2):
                 with contextlib.suppress(journal.EffectUnresolvedError):
-                    j.effect("a", run=lambda: int("no answer"), reconcile=lambda _: None)
+                    j.effect("a", run=lambda: int("no answer"), reconcile=lambda: None)
             if not list(j.read()):
                 j.append("orders", 1, op_id="1")
                 provider.deliver(KEY)
@@ -1107,7 +1101,7 @@ def test_provider_behind_a_server_detects_a_wrong_lookup(only_crash: Callable[[i
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.effect(KEY, run=lambda: call("deliver", KEY), reconcile=lambda _: call("find", "wrong"))
+            j.effect(KEY, run=lambda: call("deliver", KEY), reconcile=lambda: call("find", "wrong"))
 
     with Listener(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as executor:
         executor.submit(serve)

@@ -185,8 +185,8 @@ def test_fixtures_support_reconciling_an_effect(memory_journal: journal.Journal,
     fake_provider.fail_next()
 
     with pytest.raises(EffectUnresolvedError):
-        memory_journal.effect("k", run=lambda: fake_provider.deliver("k"), reconcile=lambda _: None)
-    outcome = memory_journal.effect("k", run=unreachable, reconcile=lambda _: fake_provider.find("k"))
+        memory_journal.effect("k", run=lambda: fake_provider.deliver("k"), reconcile=lambda: None)
+    outcome = memory_journal.effect("k", run=unreachable, reconcile=lambda: fake_provider.find("k"))
 
     assert isinstance(outcome, journal.Accepted)
     assert outcome.via == "reconcile"

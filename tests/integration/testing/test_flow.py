@@ -101,7 +101,7 @@ def test_scenario_that_ends_during_the_recovery_is_explained(only_crash: Callabl
 
 def test_recover_that_stops_in_the_grace_period_is_explained(only_crash: Callable[[int], None]) -> None:
     provider = FakeProvider(proves_absence=True)
-    intent = journal.Intent("a", run=lambda: provider.deliver("a"), reconcile=lambda _: provider.find("a"))
+    intent = journal.Intent("a", run=lambda: provider.deliver("a"), reconcile=lambda: provider.find("a"))
 
     def recover_once(path: str) -> None:
         with journal.open(path, grace=3600) as j:

@@ -97,7 +97,7 @@ def serve(path: str, provider: FakeProvider, run: Action, reconcile: Action | No
     with journal.open(path, grace=0) as j:
         if j.record("closed") is None:
             with contextlib.suppress(journal.EffectFailedError):
-                j.effect("closed", run=reject, reconcile=lambda _: None)
+                j.effect("closed", run=reject, reconcile=lambda: None)
         for key in "aabb":
             with contextlib.suppress(journal.EffectUnresolvedError, TimeoutError):
                 if reconcile:
@@ -108,8 +108,8 @@ def serve(path: str, provider: FakeProvider, run: Action, reconcile: Action | No
                     j.run_effect(key, partial(run, provider, key))
 
 
-def call_reconcile(provider: FakeProvider, reconcile: Action, signal: journal.Signal) -> Any:
-    return reconcile(provider, str(signal.key))
+def call_reconcile(provider: FakeProvider, reconcile: Action) -> Any:
+    return reconcile(provider, str(journal.current_attempt().key))
 
 
 def no_lookup(_provider: FakeProvider, _key: str) -> None:

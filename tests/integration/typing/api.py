@@ -11,7 +11,7 @@ from typing import Any, assert_never, assert_type
 import msgspec
 
 import journal
-from journal import Accepted, App, AsyncJournal, AsyncSignal, Job, Journal, Signal, Uncertain
+from journal import Accepted, App, AsyncJournal, Job, Journal, Uncertain, current_attempt
 from journal.values import EffectRecord
 
 
@@ -19,8 +19,8 @@ class Receipt(msgspec.Struct, frozen=True):
     number: str
 
 
-def find(signal: Signal) -> str | None:
-    return None if signal.cancelled else "receipt-7"
+def find() -> str | None:
+    return None if current_attempt().signal.cancelled else "receipt-7"
 
 
 def charge() -> str:
@@ -31,8 +31,8 @@ def charge_of(order: int) -> dict[str, str]:
     return {"number": str(order)}
 
 
-async def find_async(signal: AsyncSignal) -> Receipt | None:
-    return None if signal.cancelled else Receipt("7")
+async def find_async() -> Receipt | None:
+    return None if await current_attempt().signal.wait(1) else Receipt("7")
 
 
 async def charge_async() -> Receipt:
@@ -114,6 +114,8 @@ def decorate(app: App) -> None:
     assert_type(app.step(name="total")(charge_of)(order=7), dict[str, str])
     assert_type(fulfil.submit(7, id="7").result(), Receipt)
     assert_type(fulfil.job("7"), Job[Receipt])
+    app.journal.effect("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
+    journal.Intent("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
     charge_card("7")  # type: ignore[arg-type]  # an order is a number
     app.step(charge_of)()  # type: ignore[call-arg]  # an order is missing
     fulfil.submit("7", id="7")  # type: ignore[arg-type]  # an order is a number

@@ -75,7 +75,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
             raise TimeoutError("no answer")
 
     def intents(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("mail"), run=lambda: mail(event.data), reconcile=lambda _: None)]
+        return [Intent(event.effect_key("mail"), run=lambda: mail(event.data), reconcile=lambda: None)]
 
     addresses = ["ann@example.org", "bob@example.org", "eve@example.org"]
     j.append_all("orders", [(f"order-{number}", address) for number, address in enumerate(addresses)])

@@ -143,7 +143,7 @@ class Service:
         provider = self.workspace.provider(committed.data.provider)
         if provider.kind == "deduplicating":
             return Intent(key, run=lambda: self.deliver(provider, key))
-        return Intent(key, run=lambda: self.deliver(provider, key), reconcile=lambda signal: self.lookup(provider, key))
+        return Intent(key, run=lambda: self.deliver(provider, key), reconcile=lambda: self.lookup(provider, key))
 
     def intents(self, committed: Committed) -> list[Intent]:
         return [self.intent(committed)]

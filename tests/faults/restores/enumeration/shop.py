@@ -169,7 +169,7 @@ class Shop:
         intent = Intent(
             ORDER,
             run=self._send,
-            reconcile=None if self.kind.lookup == "none" else lambda _: self._look_up(),
+            reconcile=None if self.kind.lookup == "none" else self._look_up,
             idempotent=_IDEMPOTENT[self.kind.guarantee],
         )
         return [intent]
