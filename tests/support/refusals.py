@@ -6,7 +6,7 @@ from pathlib import Path
 
 from typer.testing import Result
 
-from journal import App, Committed, Intent, Retry
+from journal import App, Committed, Intent, NotPerformed, Retry
 from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.cli import run
@@ -17,7 +17,7 @@ class DeclinedError(Exception):
 
 
 class RefusedShop:
-    """Charges and ships order 7 in a job or with `recover`. The lookup returns `found`."""
+    """Charges and ships order 7 in a job or with `recover`. The lookup returns `found`, or raises `NotPerformed`."""
 
     def __init__(self, path: Path, *, is_job: bool, found: str | None, has_lookup: bool = True) -> None:
         self.clock = ManualClock()
@@ -58,11 +58,16 @@ class RefusedShop:
         self.requests += 1
         raise TimeoutError if self.requests == 1 else DeclinedError("no funds")
 
+    def _look_up(self) -> str:
+        if self._found is None:
+            raise NotPerformed("no such charge")
+        return self._found
+
     def _ship(self) -> None:
         self.shipped += 1
 
     def _intents(self, _event: Committed) -> list[Intent]:
-        lookup = (lambda: self._found) if self._has_lookup else None
+        lookup = self._look_up if self._has_lookup else None
         return [
             Intent("charge", self._charge, reconcile=lookup, idempotent=3_600, permanent=DeclinedError),
             Intent("ship", self._ship, idempotent=False),
@@ -76,7 +81,7 @@ class RefusedShop:
             return self._charge()
 
         if self._has_lookup:
-            charge.reconcile(lambda: self._found)
+            charge.reconcile(self._look_up)
 
         @self.app.handler
         def fulfil(_order: int) -> None:

@@ -30,7 +30,9 @@ ADVICE: Final = {
     "not-performed": "An operator has recorded that the effect did not happen. The next call with this key runs it.",
     "refused": "The failure is final. Let the effect run again only if you have fixed the cause.",
     "refusal-unconfirmed": "The provider refused a retry, which is not sent again. "
-    "The failure becomes final if the lookup finds no earlier success after the grace period.",
+    "The failure becomes final only if the lookup raises NotPerformed after the grace period.",
+    "uncertain-after-refusal": "The provider refused a retry, and no lookup has ruled out an earlier success. "
+    "Check the provider, and resolve the effect. If you record that it did not happen, it can run again.",
     "refused-in-doubt": "The provider refused a retry, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
     "found-after-refusal": "The provider refused an attempt, but the lookup found a result. "
@@ -48,6 +50,7 @@ ADVICE: Final = {
 _BY_PHASE: Final = {"intent": "started", "released": "interrupted"}
 _BY_REASON: Final = {
     ("uncertain", "result-lost"): "result-lost",
+    ("uncertain", ledger.REFUSED): "uncertain-after-refusal",
     ("released", "proof-rejected"): "result-rejected",
     ("released", ledger.UNCONFIRMED): "refusal-unconfirmed",
     # An `EffectRecord` gives a release the phase "intent".

@@ -14,8 +14,6 @@ GRACE = 60
 BACKOFF = 10
 """This is longer than the delay before any retry of these tests."""
 
-NEGATIVE_ANSWERS = pytest.mark.parametrize("answer, doubts", [(NotPerformed(), 0), (None, 1)], ids=["denial", "None"])
-
 
 class CustomerLeftError(Exception):
     pass
@@ -73,10 +71,13 @@ def outcome(service: Service) -> tuple[str, str | None, Any]:
 
 
 @pytest.mark.parametrize("on_uncertain", ["park", "raise", "continue"])
-def test_found_result_parks_the_job(service: Service, send: Stub, on_uncertain: str) -> None:
-    job = refuse_in_job(service, declare(service, send, Stub("ch_1"), on_uncertain=on_uncertain))
-    service.recover(BACKOFF)
-    assert (status(job), outcome(service)) == (("parked", "uncertain"), ("uncertain", "refused", "ch_1"))
+@pytest.mark.parametrize("answer, delay", [("ch_1", BACKOFF), (None, GRACE)])
+def test_job_is_parked_unless_the_lookup_rules_out_a_success(
+    service: Service, send: Stub, on_uncertain: str, answer: str | None, delay: int
+) -> None:
+    job = refuse_in_job(service, declare(service, send, Stub(answer), on_uncertain=on_uncertain))
+    service.recover(delay)
+    assert (status(job), outcome(service)) == (("parked", "uncertain"), ("uncertain", "refused", answer))
 
     job.retry()
     service.recover()
@@ -87,18 +88,17 @@ def test_found_result_parks_the_job(service: Service, send: Stub, on_uncertain: 
     assert (job.result(0), send.count) == ("shipped", 2)
 
 
-@NEGATIVE_ANSWERS
 @pytest.mark.parametrize("attempts", [2, 3])
 def test_job_gets_the_failure_after_the_grace_period(
-    service: Service, send: Stub, log: RecordingLogger, answer: Any, doubts: int, attempts: int
+    service: Service, send: Stub, log: RecordingLogger, attempts: int
 ) -> None:
-    job = refuse_in_job(service, declare(service, send, Stub(answer), retry=Retry(attempts, jitter=False)))
+    job = refuse_in_job(service, declare(service, send, Stub(NotPerformed()), retry=Retry(attempts, jitter=False)))
     service.recover(GRACE - 1)
     assert status(job) == ("waiting", "grace")
 
     service.recover(1)
 
-    assert (job.result(0), send.count, len(log.named("effect_failed_in_doubt"))) == ("cancelled", 2, doubts)
+    assert (job.result(0), send.count, len(log.named("effect_failed_in_doubt"))) == ("cancelled", 2, 0)
 
 
 def test_refusal_does_not_count_as_a_failed_lookup(service: Service, send: Stub) -> None:
@@ -149,9 +149,9 @@ def test_direct_call_raises_for_a_found_result_despite_continue(service: Service
     assert (outcome(service), send.count) == (("uncertain", "refused", "ch_1"), 2)
 
 
-@NEGATIVE_ANSWERS
-def test_direct_call_gets_the_failure_after_the_grace_period(
-    service: Service, send: Stub, log: RecordingLogger, answer: Any, doubts: int
+@pytest.mark.parametrize("answer, error_type", [(NotPerformed(), EffectFailedError), (None, EffectUncertainError)])
+def test_direct_call_gets_the_outcome_after_the_grace_period(
+    service: Service, send: Stub, log: RecordingLogger, answer: Any, error_type: type[Exception]
 ) -> None:
     charge = declare(service, send, Stub(answer))
     error = refuse_directly(service, charge)
@@ -162,10 +162,10 @@ def test_direct_call_gets_the_failure_after_the_grace_period(
     with pytest.raises(EffectUnresolvedError):
         service.finish(charge(1))
     service.clock.advance(1)
-    with pytest.raises(EffectFailedError, match="the customer has left"):
+    with pytest.raises(error_type, match="the customer has left"):
         service.finish(charge(1))
 
-    assert (send.count, len(log.named("effect_failed_in_doubt"))) == (2, doubts)
+    assert (send.count, len(log.named("effect_failed_in_doubt"))) == (2, 0)
 
 
 @pytest.mark.parametrize("caller", ["cancelled job", "application"])
@@ -174,7 +174,7 @@ def test_direct_call_gets_the_failure_after_the_grace_period(
     [
         ("ch_1", ("uncertain", "refused", "ch_1")),
         (NotPerformed(), ("failed", "permanent", None)),
-        (None, ("failed", "permanent", None)),
+        (None, ("uncertain", "refused", None)),
     ],
     ids=["found", "denial", "None"],
 )
@@ -191,5 +191,5 @@ def test_worker_settles_a_refusal_that_its_caller_has_left(
     service.recover(1, DAY)
 
     assert (outcome(service), send.count) == (expected, 2)
-    assert len(log.named("effect_failed_in_doubt")) == (1 if answer is None else 0)
-    assert Admin(service.app.journal).status().needs_operator is (answer == "ch_1")
+    assert not log.named("effect_failed_in_doubt")
+    assert Admin(service.app.journal).status().needs_operator is (expected[0] == "uncertain")

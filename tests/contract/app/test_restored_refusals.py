@@ -72,7 +72,7 @@ FOUND = ("uncertain", "refused", "ch_1")
 @pytest.mark.parametrize(
     "has_logged_success, answer, expected",
     [
-        (False, None, FAILED),
+        (False, None, REFUSED),
         (False, NotPerformed(), FAILED),
         (False, "ch_1", FOUND),
         (True, None, REFUSED),
@@ -95,7 +95,7 @@ def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool
 
 @pytest.mark.parametrize(
     "answer, expected",
-    [(NotPerformed(), FAILED), (None, FAILED), ("ch_1", FOUND)],
+    [(NotPerformed(), FAILED), (None, REFUSED), ("ch_1", FOUND)],
     ids=["denial", "unknown", "found"],
 )
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     charge(shop, "charged again", answer)
 
     assert (outcome(shop), len(shop.sent)) == (expected, 2)
-    assert ("effect_failed_in_doubt" in shop.logs[0].read_text()) == (answer is None)
+    assert "effect_failed_in_doubt" not in shop.logs[0].read_text()
 
 
 @pytest.mark.parametrize("is_charged", [False, True])

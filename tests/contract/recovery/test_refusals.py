@@ -104,11 +104,8 @@ def test_no_on_uncertain_passes_a_found_result(shop: Shop, of_intent: str | None
     assert (reasons, shop.ship.count) == (["uncertain", "uncertain"], 0)
 
 
-@pytest.mark.parametrize(
-    "answer, doubts", [(NotPerformed(), []), (None, [("warning", "charge")])], ids=["denial", "None"]
-)
-def test_negative_answer_makes_the_refusal_final_after_the_grace_period(shop: Shop, answer: Any, doubts: Any) -> None:
-    shop.be_refused(Stub(answer))
+def test_not_performed_makes_the_refusal_final_after_the_grace_period(shop: Shop) -> None:
+    shop.be_refused(Stub(NotPerformed()))
 
     early = shop.recover(after=GRACE - 1)
     assert (reason_of(early), shop.doubts) == ("too-early", [])
@@ -118,7 +115,27 @@ def test_negative_answer_makes_the_refusal_final_after_the_grace_period(shop: Sh
     assert (settled, settled.failed_permanently, replayed.failed_permanently) == (shop.position, 1, 1)
     assert (shop.record.phase, shop.record.reason) == ("failed", "permanent")
     assert "the customer has left" in str(shop.record.error)
-    assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, doubts)
+    assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, [])
+
+
+def test_refusal_is_uncertain_after_the_grace_period_if_the_lookup_cannot_tell(shop: Shop) -> None:
+    shop.be_refused(Stub(None))
+
+    reasons = [reason_of(shop.recover(after=pause, on_uncertain="continue")) for pause in (GRACE - 1, 1, 0)]
+
+    assert reasons == ["too-early", "uncertain", "uncertain"]
+    assert (shop.record.phase, shop.record.reason) == ("uncertain", "refused")
+    assert "the customer has left" in str(shop.record.error)
+    assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, [])
+
+
+def test_next_refusal_is_final_once_an_operator_has_ruled_out_the_earlier_attempt(shop: Shop) -> None:
+    shop.be_refused(Stub(None))
+    assert reason_of(shop.recover(after=GRACE)) == "uncertain"
+
+    shop.j.resolve("charge", NotPerformed("no charge"), expected_position=shop.record.position, reason="checked")
+
+    assert (shop.recover().failed_permanently, shop.charge.count, shop.ship.count, shop.doubts) == (1, 3, 0, [])
 
 
 def test_charge_that_arrives_during_the_grace_period_is_found(shop: Shop) -> None:

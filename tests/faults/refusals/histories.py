@@ -13,7 +13,7 @@ from tests.faults.refusals.shop import KILL, RETRY_SECONDS, WINDOW_SECONDS, Shop
 
 ROUTES = tuple(WINDOW_SECONDS)
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")
-LIMITS = ("failed-in-doubt", "misled", "exhausted")
+LIMITS = ("misled", "exhausted")
 """The wrong or inconvenient endings that the journal cannot avoid. docs/internals/crashes.md explains them."""
 
 
@@ -90,7 +90,7 @@ def _judge(world: World, ending: str) -> str:
     if world.has_resent:
         return "resent"
     if ending == "failed" and payments:
-        return "failed-in-doubt" if world.lookup is Lookup.BLIND and world.has_warned else "hidden"
+        return "hidden"
     if ending == "accepted" and not payments:
         has_missed_decline = Answer.DECLINE in world.choices and not world.has_seen_refusal
         return "misled" if world.lookup is Lookup.BROAD and has_missed_decline else "unpaid"
@@ -105,9 +105,11 @@ def _judge(world: World, ending: str) -> str:
 
 def _is_ambiguous(world: World, payments: int) -> bool:
     """Return whether the answers that the journal has received leave open what has happened."""
+    if world.lookup in (Lookup.UNSURE, Lookup.BLIND):
+        return True
     if not world.has_seen_refusal:
-        return world.lookup in (Lookup.UNSURE, Lookup.BLIND)
+        return False
     # The journal cannot tell whether a lookup has returned a paid charge or a declined one.
     if world.lookup is Lookup.BROAD and Answer.DECLINE in world.choices:
         return True
-    return payments > 0 and world.lookup is not Lookup.BLIND
+    return payments > 0

@@ -8,7 +8,7 @@ from journal import App, Committed, EffectFailedError, Intent, Retry, current_at
 from journal.testing import ManualClock
 from tests.faults.crash.support.processes import crash, send_to_parent
 from tests.faults.refusals.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
-from tests.support.stubs import LogLine, RecordingLogger
+from tests.support.stubs import RecordingLogger
 
 ATTEMPTS = 3
 RETRY_SECONDS = 10
@@ -40,7 +40,6 @@ class World:
         self.was_killed = False
         self.has_seen_refusal = False
         self.has_resent = False
-        self.has_warned = False
 
     def charge(self) -> str:
         self.attempts += 1
@@ -88,7 +87,7 @@ class Shop:
     def __init__(self, route: str, location: str, world: World) -> None:
         self._route = route
         self._world = world
-        options: dict[str, Any] = {"clock": lambda: self._world.clock.now, "logger": RecordingLogger(self._note)}
+        options: dict[str, Any] = {"clock": lambda: self._world.clock.now, "logger": RecordingLogger()}
         if route == "recover":
             self._journal = journal.open(location, **options)
         else:
@@ -165,9 +164,6 @@ class Shop:
             return "accepted"
 
         self._fulfil = fulfil
-
-    def _note(self, line: LogLine) -> None:
-        self._world.has_warned |= line.event == "effect_failed_in_doubt"
 
 
 def serve_until_killed(route: str, location: str, world: World) -> None:

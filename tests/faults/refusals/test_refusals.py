@@ -20,15 +20,15 @@ EXAMPLES = {
     "lose-response refuse exact": ("uncertain", "operator"),
     "arrive-late refuse exact": ("uncertain", "operator"),
     "lose-request decline exact": ("failed", "right"),
-    "lose-request decline unsure": ("failed", "right"),
+    "lose-request decline unsure": ("uncertain", "operator"),
     "lose-request decline broad": ("uncertain", "operator"),
     "succeed kill-before-record refuse exact": ("uncertain", "operator"),
     "decline kill-before-record decline exact": ("failed", "right"),
     "lose-request lose-request decline exact kill-in-lookup": ("failed", "right"),
-    "lose-response refuse blind": ("failed", "failed-in-doubt"),
+    "lose-response refuse blind": ("uncertain", "operator"),
     "lose-request lose-request decline kill-before-record broad": ("accepted", "misled"),
 }
-"""The ending and the verdict of some histories. The last two are known limits."""
+"""The ending and the verdict of some histories. The last one is a known limit."""
 
 
 def violations(results: Iterable[Result]) -> list[tuple[str, str]]:
@@ -49,7 +49,7 @@ def test_no_history_without_a_kill_breaks_a_rule(route: str, tmp_path: Path, pro
 
     assert violations(results) == []
     verdicts = Counter(result.verdict for result in results)
-    assert (verdicts.total(), verdicts["failed-in-doubt"], verdicts["misled"]) == (201, 10, 0)
+    assert (verdicts.total(), verdicts["misled"]) == (201, 0)
 
 
 @for_each_route

@@ -206,6 +206,8 @@ class Audit:
             return "refused effect was sent again"
         if entry.phase is ACCEPTED:
             return "refused effect was accepted without an operator"
+        if entry.phase is FAILED and self.sim.providers[key].lookup != "authoritative":
+            return "refusal became final although the provider cannot tell"
         return self._answer_problem(process, key, entry, last)
 
     def _ending_problem(self, process: Process, entry: StoredEffectEvent, last: StoredEffectEvent) -> str | None:

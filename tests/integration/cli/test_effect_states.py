@@ -62,6 +62,12 @@ def deny_charge(shop: Shop) -> None:
     deny(shop)
 
 
+def leave_refusal_unanswered(shop: Shop) -> None:
+    refuse_retry(shop, Stub(None))
+    shop.clock.advance(60)
+    refuse_retry(shop, Stub(None))
+
+
 def accept_wrong_result(shop: Shop) -> None:
     @shop.app.effect(key=lambda: "k", idempotent=False)
     def pay() -> int:
@@ -118,6 +124,7 @@ def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
         ("not-performed", deny_charge, False),
         ("refused", lambda shop: charge(shop, DeclinedError()), True),
         ("refusal-unconfirmed", lambda shop: refuse_retry(shop, Stub(None)), True),
+        ("uncertain-after-refusal", leave_refusal_unanswered, True),
         ("refused-in-doubt", lambda shop: refuse_retry(shop, None), True),
         ("found-after-refusal", lambda shop: refuse_retry(shop, Stub("ch_1")), True),
         ("found-after-refusal", lambda shop: lose_charge(shop, DeclinedError(), Stub("ch_1")), True),
