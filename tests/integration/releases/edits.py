@@ -23,6 +23,9 @@ class Rename(NamedTuple):
 
 RENAMES: dict[str, list[Rename]] = {}
 
+KEEP_REPEATING = Edit("unfinished.py", '"bare-old": dict()', '"bare-old": dict(idempotent="forever")')
+"""These effects are older than the default period of 23 hours."""
+
 EDITS: dict[str, list[Edit]] = {
-    "v1.0.0rc3": [Edit("common.py", "lambda signal: function()", "function")],
+    "v1.0.0rc3": [Edit("common.py", "lambda signal: function()", "function"), KEEP_REPEATING],
 }

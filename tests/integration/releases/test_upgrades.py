@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal.admin import Admin
-from tests.integration.releases.edits import EDITS, RENAMES
+from tests.integration.releases.edits import EDITS, KEEP_REPEATING, RENAMES, Edit
 from tests.support import cli, models
 from tests.support.releases import RELEASE_NAMES, RELEASES, STORES, Fixture, checksum, fixtures_of, run_program
 
@@ -48,9 +48,11 @@ def unpack_logs(fixture: Fixture, work: Path) -> list[Path]:
     return logs
 
 
-def edited_program(release: str, directory: Path) -> Path:
+def edited_program(release: str, directory: Path, *, without: Edit | None = None) -> Path:
     shutil.copytree(RELEASES / release / "program", directory)
     for edit in EDITS.get(release, []):
+        if edit == without:
+            continue
         source = (directory / edit.file).read_text()
         assert source.count(edit.old) == 1, edit
         (directory / edit.file).write_text(source.replace(edit.old, edit.new))
@@ -96,6 +98,27 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     for part, content in fixture.report().items():
         assert report[part] == content
     run_command("store", "verify", location)
+
+
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day_ago(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture("v1.0.0rc3", "unfinished", store)
+    location = new_location(fixture, tmp_path, request)
+    fixture.load(location, tmp_path)
+    program = edited_program(fixture.release, tmp_path / "program", without=KEEP_REPEATING)
+
+    run_program(program, "finish", fixture.name, location, tmp_path)
+
+    def old_payments(record: bytes) -> list[Any]:
+        return [each for each in requests_in(record) if re.match("(intent|run_effect) bare-old", each["what"])]
+
+    payments = old_payments((tmp_path / "provider.jsonl").read_bytes())
+    assert payments == old_payments(fixture.read("provider.jsonl"))
+    with journal.open(location, readonly=True) as j:
+        uncertain = [record for record in j.effects(phase="uncertain") if "bare-old" in str(record.key)]
+    assert len(uncertain) == len(payments) == 6
 
 
 @pytest.mark.parametrize(
