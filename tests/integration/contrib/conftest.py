@@ -1,12 +1,17 @@
 import os
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from journal import App
+import journal
+from journal import App, Journal
 from journal.testing import ManualClock
+from tests.support.apps import Service
+from tests.support.async_adapter import AsyncFacade
 
 
 @pytest.fixture
@@ -42,3 +47,20 @@ def fatal_refund(bank: Path) -> Callable[[int], str]:
         return f"re_{order}"
 
     return refund
+
+
+@pytest.fixture(params=["sync", "async"])
+def service(
+    request: pytest.FixtureRequest, new_journal_location: Callable[[], str], clock: ManualClock
+) -> Iterator[Service]:
+    service = Service(new_journal_location(), clock, request.param == "async")
+    with closing(service.app):
+        yield service
+
+
+@pytest.fixture(params=["sync", "async"])
+def j(request: pytest.FixtureRequest, new_journal_location: Callable[[], Any], clock: ManualClock) -> Iterator[Journal]:
+    with closing(AsyncFacade()) as facade:
+        open_journal: Any = facade.open if request.param == "async" else journal.open
+        with closing(open_journal(new_journal_location(), clock=clock, grace=0)) as j:
+            yield j

@@ -1,4 +1,4 @@
-"""A refusal that may come from a gateway does not hide the success of an earlier attempt."""
+"""A refusal of the credentials is not final, and one from a gateway does not hide an earlier attempt's success."""
 
 import queue
 from collections.abc import Callable, Iterator
@@ -16,7 +16,6 @@ from journal import Accepted, EffectFailedError, EffectUncertainError, Intent, J
 from journal.contrib import http
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY, Crash, Service, by_order, status
-from tests.support.async_adapter import AsyncFacade
 from tests.support.http_server import TLS, Server, serve
 from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
@@ -52,23 +51,6 @@ def charge(server: Server) -> Charge:
     return charge
 
 
-@pytest.fixture(params=["sync", "async"])
-def service(
-    request: pytest.FixtureRequest, new_journal_location: Callable[[], str], clock: ManualClock
-) -> Iterator[Service]:
-    service = Service(new_journal_location(), clock, request.param == "async")
-    with closing(service.app):
-        yield service
-
-
-@pytest.fixture(params=["sync", "async"])
-def j(request: pytest.FixtureRequest, new_journal_location: Callable[[], Any], clock: ManualClock) -> Iterator[Journal]:
-    with closing(AsyncFacade()) as facade:
-        open_journal: Any = facade.open if request.param == "async" else journal.open
-        with closing(open_journal(new_journal_location(), clock=clock, grace=0)) as j:
-            yield j
-
-
 def checkout(service: Service, charge: Charge, lookup: Any = None) -> Any:
     effect = service.effect(charge, lookup, **LENIENT)
 
@@ -98,6 +80,8 @@ def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
         ([502, 400], "declined"),
         ([502, 402], "declined"),
         ([502, 404, 422], "declined"),
+        ([407, 200], "paid"),
+        ([403], "declined"),
         ([404], "declined"),
         ([429, 404], "declined"),
         ([502, 502, 502], None),
@@ -303,3 +287,75 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
         for reason in ("run-failed", "refused", "permanent"):
             shop.j.recover(intents=lambda _: [intent], stream="new")
             assert [record.reason for record in shop.j.effects()] == [reason]
+
+
+def test_events_wait_until_the_credentials_are_renewed(j: Journal, server: Server, charge: Charge) -> None:
+    def intents(event: journal.Committed) -> list[Intent]:
+        run = partial(charge, event.data)
+        return [Intent(event.effect_key("charge"), run, idempotent=False, permanent=http.Rejected)]
+
+    orders = j.append_all("orders", [(str(order), order) for order in range(20)])
+    server.script = [401] * 20
+    settled = j.recover("charges", intents=intents, start="beginning")
+    assert settled.stopped
+    assert settled.failed_permanently == 0
+
+    server.script = [401, 407]
+    with j.consumer("charges", intents=intents, retry=Retry(initial=0.01, maximum=0.01)):
+        j.wait_for_cursor("charges", orders[-1].position, timeout=30)
+    assert [int(body) for body in server.bodies] == [0, 0, 0, *range(20)]
+
+
+def test_jobs_wait_until_the_credentials_are_renewed(service: Service, server: Server, charge: Charge) -> None:
+    effect = service.effect(charge, permanent=http.Rejected, retry=Retry(attempts=1))
+    fulfil = service.calling(effect, permanent=EffectFailedError)
+    jobs = [fulfil.submit(order, id=str(order)) for order in range(20)]
+    server.script = [401] * 20
+    service.recover()
+    assert {status(job) for job in jobs} == {("parked", "retries-exhausted")}
+
+    for job in jobs:
+        job.retry()
+    service.recover()
+    assert {job.result(0) for job in jobs} == {"paid"}
+    assert sorted(int(body) for body in server.bodies[20:]) == list(range(20))
+
+
+def test_expired_credentials_after_an_unknown_outcome_park_the_job(
+    service: Service, server: Server, charge: Charge
+) -> None:
+    server.script = [502, 401, 401]
+    job = checkout(service, charge).submit(1, id="a")
+    service.recover(*ALL_RETRIES)
+    assert status(job) == ("parked", "retries-exhausted")
+
+
+@on_lmdb
+def test_own_subclass_is_final_for_expired_credentials(service: Service, server: Server, charge: Charge) -> None:
+    class RevokedError(http.Rejected):
+        pass
+
+    def charge_as_customer(order: int) -> str:
+        try:
+            return charge(order)
+        except http.Rejected as error:
+            raise RevokedError("revoked", request=error.request, response=error.response) from error
+
+    server.script = [401]
+    job = checkout(service, charge_as_customer).submit(1, id="a")
+    service.recover()
+    assert job.result(0) == "declined"
+
+
+@on_lmdb
+def test_expired_credentials_after_a_successful_request_do_not_repeat_it(
+    service: Service, server: Server, charge: Charge
+) -> None:
+    def charge_and_fetch_receipt(order: int) -> None:
+        charge(order)
+        raise http.Rejected("expired", request=httpx.Request("GET", server.url), response=httpx.Response(401))
+
+    job = service.job(service.effect(charge_and_fetch_receipt, permanent=http.Rejected))
+    service.recover(*ALL_RETRIES)
+    assert status(job) == ("parked", "uncertain")
+    assert len(server.keys) == 1
