@@ -69,7 +69,7 @@ def move_money(tx: Transaction, transfer: Transfer) -> None:
 
 @app.effect(
     match=["address"],
-    permanent=smtplib.SMTPRecipientsRefused,
+    permanent=(smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError),
     on_uncertain="continue",
 )
 def mail(address: str, subject: str, text: str) -> str:

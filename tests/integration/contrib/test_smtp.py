@@ -10,20 +10,23 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from email.message import EmailMessage
+from functools import partial
 from typing import Any
 
 import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP
 
-from journal import App, EffectUnresolvedError, Job, NotPerformed
+from journal import App, Committed, EffectFailedError, EffectUnresolvedError, Intent, Job, Journal, NotPerformed
 from journal.contrib import smtp, sql
 from journal.testing import ManualClock, fast_forward
+from tests.support.apps import Service
 from tests.support.postgres import free_port
 
 STEPS = {"greeting": "220", "EHLO": "250 HELP", "MAIL": "250 sender", "RCPT": "250 recipient", "DATA": "354"}
 """The start of the normal reply at each step before the message."""
 FINAL = "250 stored"
+REFUSALS = (smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError)
 
 
 class Session(SMTP):
@@ -55,9 +58,11 @@ class Server(Controller):
         super().__init__(self, "127.0.0.1", free_port(), ready_timeout=60)
         self.faults: dict[str, str] = {}
         self.envelopes: list[Any] = []
+        self.requires_login = False
+        self.supports_utf8 = True
 
     def factory(self) -> SMTP:
-        return Session(self, hostname="localhost", enable_SMTPUTF8=True)
+        return Session(self, hostname="localhost", enable_SMTPUTF8=self.supports_utf8)
 
     def connect(self) -> smtplib.SMTP:
         timeout = 0.5 if "stay silent" in self.faults.values() else 60
@@ -71,6 +76,8 @@ class Server(Controller):
         return STEPS["MAIL"]
 
     async def handle_RCPT(self, _server: SMTP, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        if self.requires_login:
+            return "530 log in first"
         envelope.rcpt_tos.append(address)
         return STEPS["RCPT"]
 
@@ -289,6 +296,92 @@ def test_host_name_instead_of_a_connection_is_rejected(send: Send) -> None:
         send(new_message(), "localhost")
 
     assert send(new_message())
+
+
+def send_receipt(server: Server, order: int) -> str:
+    return smtp.send(server.connect, new_message(Subject=str(order)))
+
+
+def receipts(server: Server, event: Committed) -> list[Intent]:
+    run = partial(send_receipt, server, event.data)
+    return [Intent(event.effect_key("receipt"), run, idempotent=False, permanent=REFUSALS)]
+
+
+def test_events_wait_until_the_login_works(j: Journal, server: Server) -> None:
+    j.append_all("orders", [(str(order), order) for order in range(20)])
+    server.requires_login = True
+    assert j.recover(intents=partial(receipts, server)).stopped
+
+    server.requires_login = False
+    j.recover(intents=partial(receipts, server))
+    assert [int(message["Subject"]) for message in server.messages()] == list(range(20))
+
+
+def test_jobs_wait_until_the_login_works(service: Service, server: Server) -> None:
+    fulfil = service.calling(service.effect(partial(send_receipt, server), permanent=REFUSALS))
+    for order in range(20):
+        fulfil.submit(order, id=str(order))
+    server.requires_login = True
+    service.recover()
+    assert server.envelopes == []
+
+    server.requires_login = False
+    service.recover(100)
+    assert sorted(int(message["Subject"]) for message in server.messages()) == list(range(20))
+
+
+def test_refused_content_holds_up_no_other_event(j: Journal, server: Server) -> None:
+    j.append_all("orders", [(str(order), order) for order in range(3)])
+    server.faults = {FINAL: "552 too large"}
+
+    assert j.recover(intents=partial(receipts, server)).failed_permanently == 1
+    assert [int(message["Subject"]) for message in server.messages()] == [1, 2]
+
+
+def test_refused_content_has_the_attributes_of_smtplib(send: Send, server: Server) -> None:
+    server.faults = {FINAL: "552 too large"}
+
+    with pytest.raises(smtplib.SMTPDataError) as raised:
+        send(new_message())
+    assert (raised.value.smtp_code, raised.value.smtp_error) == (552, b"too large")
+
+
+def test_address_that_the_server_does_not_support_can_be_permanent(app: App, server: Server) -> None:
+    @app.effect(once_per=lambda to: to, permanent=REFUSALS)
+    def greet(to: str) -> str:
+        return smtp.send(server.connect, new_message(To=to))
+
+    server.supports_utf8 = False
+    with pytest.raises(EffectFailedError, match="needs SMTPUTF8"):
+        greet("jörg@example.org")
+    assert greet("ann@example.org")
+
+
+@pytest.mark.parametrize(
+    "reply, fault",
+    [
+        (STEPS["MAIL"], "530 log in first"),
+        (STEPS["MAIL"], "550 unknown sender"),
+        (STEPS["RCPT"], "535 expired"),
+        (STEPS["DATA"], "530 log in first"),
+        (FINAL, "530 log in first"),
+    ],
+)
+def test_refusal_of_the_caller_is_a_plain_not_performed(send: Send, server: Server, reply: str, fault: str) -> None:
+    server.faults = {reply: fault}
+
+    with pytest.raises(NotPerformed, match=fault) as raised:
+        send(new_message())
+    assert raised.type is NotPerformed
+
+
+def test_failed_login_is_a_plain_not_performed(send: Send) -> None:
+    def log_in() -> smtplib.SMTP:
+        raise smtplib.SMTPAuthenticationError(535, b"expired")
+
+    with pytest.raises(NotPerformed, match="535") as raised:
+        send(new_message(), log_in)
+    assert raised.type is NotPerformed
 
 
 # The rules for all helpers
