@@ -322,3 +322,20 @@ def test_consumer_whose_processes_die_is_not_crashing_during_the_delay(tmp_path:
 
         status = status_of(j)
         assert (status.reason, status.is_stuck) == ("failed", False)
+
+
+@pytest.mark.parametrize("form", [int, str])
+@pytest.mark.parametrize("ahead, delay", [(3600, 3600), (-3600, 1), (200_000, 86_400), (-200_000, 86_400)])
+def test_number_near_the_unix_time_is_the_end_of_the_delay(form: type, ahead: int, delay: int) -> None:
+    assert RetryAfter(form(time.time() + ahead)).delay == pytest.approx(delay, rel=0.1)
+
+
+def test_recover_continues_after_a_unix_time(open_journal: Open) -> None:
+    now = START
+    j = open_journal(clock=lambda: now)
+    j.append("orders", 1, op_id="1")
+    mailer = Mailer(time.time() + 120)
+    assert j.recover("receipts", intents=mailer.intents, start="beginning").stopped
+
+    now += 121 * 10**9
+    assert j.recover("receipts", intents=mailer.intents).ran == 1
