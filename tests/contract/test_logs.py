@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Literal
 
@@ -438,3 +438,39 @@ def test_intent_that_runs_again_after_an_unknown_outcome_logs_a_warning(
 
     lines = logger.named("effect_repeated")
     assert [(line.level, line.values["attempt"]) for line in lines] == [("warning", each) for each in attempts]
+
+
+@pytest.fixture
+def default_structlog() -> Iterator[None]:
+    structlog.reset_defaults()
+    yield
+    structlog.reset_defaults()
+
+
+@pytest.mark.usefixtures("default_structlog")
+def test_first_write_warns_if_structlog_is_configured_but_not_passed(
+    j: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    structlog.configure()
+    j.append("orders", 1, op_id="1")
+    j.append("orders", 2, op_id="2")
+
+    (message,) = caplog.messages
+    assert message.startswith("logs_dropped")
+    assert "logger=structlog.get_logger()" in message
+
+
+@pytest.mark.lmdb
+@pytest.mark.usefixtures("default_structlog")
+@pytest.mark.parametrize("setup", ["app", "no structlog", "own logger", "info enabled", "in memory"])
+def test_only_bypassed_structlog_gets_a_warning(path: Path, caplog: pytest.LogCaptureFixture, setup: str) -> None:
+    if setup != "no structlog":
+        structlog.configure()
+    if setup == "info enabled":
+        caplog.set_level(logging.INFO)
+    logger = logging.getLogger("shop") if setup == "own logger" else None
+    app = journal.App(":memory:" if setup == "in memory" else path, logger=logger)
+    app.journal.append("orders", 1, op_id="1")
+    app.close()
+
+    assert ("logs_dropped" in caplog.text) == (setup == "app")
