@@ -233,6 +233,36 @@ def test_keys_of_a_child_survive_when_its_parent_closes_sqlite(tmp_path: Path) -
         assert vault.reveal(Sealed(subject, (tmp_path / subject).read_text())) == ADDRESS
 
 
+@needs_fork
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+@pytest.mark.parametrize("pool", [sa.StaticPool, sa.SingletonThreadPool])
+@pytest.mark.parametrize("mode, is_disposed", [("WAL", False), ("WAL", True), ("DELETE", False)])
+def test_child_refuses_only_an_inherited_connection_in_wal_mode(
+    tmp_path: Path, pool: type[sa.Pool], mode: str, is_disposed: bool
+) -> None:
+    engine = sa.create_engine(f"sqlite:///{tmp_path / 'keys.db'}", poolclass=pool)
+    with engine.connect() as db:
+        db.exec_driver_sql(f"PRAGMA journal_mode = {mode}").close()
+    vault = Vault(engine, [OLD_KEY])
+    vault.install()
+    if is_disposed:
+        engine.dispose()
+
+    def create() -> None:
+        if mode == "WAL" and not is_disposed:
+            with pytest.raises(RuntimeError, match="opened before this process was forked"):
+                vault.create("ann")
+        else:
+            vault.create("ann")
+
+    child = multiprocessing.get_context("fork").Process(target=create)
+    child.start()
+    child.join()
+    engine.dispose()
+
+    assert child.exitcode == 0
+
+
 def test_interrupt_that_invalidates_the_connection_reaches_the_caller(vault: Vault, engine: sa.Engine) -> None:
     sa.event.listen(engine, "do_execute", lambda *_: sys.exit())
 
