@@ -324,7 +324,7 @@ def test_name_of_a_consumer_is_refused_until_its_cursor_is_copied(new_app: NewAp
     j = new_app().journal
     sent, _ = j.append_all("order-1", [("sent", Placed(1)), ("unsent", Placed(1))])
     j.save_cursor("mail", sent.position)
-    with pytest.raises(ValueError, match="name of a saved cursor"):
+    with pytest.raises(ValueError, match=r"name of a saved cursor.*effect\(key=.*then call save_cursor"):
         deploy(new_app, start="end")
 
     new_app().journal.save_cursor("on/mail", sent.position)
