@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+import structlog
 from structlog.testing import capture_logs
 
 import journal
@@ -112,6 +113,7 @@ def shop(path: Any) -> Iterator[Shop]:
     shop = Shop(path)
     with capture_logs() as logs:
         yield shop
+    structlog.reset_defaults()  # `capture_logs` leaves it configured, so later tests would log `logs_dropped`.
     assert [line for line in logs if line["event"] == "effect_shared"] == []
     with shop.open() as j:
         assert list(j.verify()) == []

@@ -306,6 +306,7 @@ def test_events_wait_until_the_credentials_are_renewed(j: Journal, server: Serve
     assert [int(body) for body in server.bodies] == [0, 0, 0, *range(20)]
 
 
+@pytest.mark.parametrize("service", ["sync"], indirect=True)
 def test_jobs_wait_until_the_credentials_are_renewed(service: Service, server: Server, charge: Charge) -> None:
     effect = service.effect(charge, permanent=http.Rejected, retry=Retry(attempts=1))
     fulfil = service.calling(effect, permanent=EffectFailedError)

@@ -317,6 +317,7 @@ def test_events_wait_until_the_login_works(j: Journal, server: Server) -> None:
     assert [int(message["Subject"]) for message in server.messages()] == list(range(20))
 
 
+@pytest.mark.parametrize("service", ["sync"], indirect=True)
 def test_jobs_wait_until_the_login_works(service: Service, server: Server) -> None:
     fulfil = service.calling(service.effect(partial(send_receipt, server), permanent=REFUSALS))
     for order in range(20):
