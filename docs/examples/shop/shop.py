@@ -1,5 +1,6 @@
 import smtplib
 from datetime import timedelta
+from email import message_from_string
 from os import environ
 
 import stripe
@@ -7,6 +8,7 @@ from fastapi import FastAPI
 from pydantic import BaseModel
 
 from journal import App, EffectFailedError, NotPerformed
+from journal.contrib import smtp
 
 app = App(environ.get("JOURNAL_URL", "shop.journal"))
 api = FastAPI(lifespan=app.lifespan)
@@ -44,14 +46,12 @@ def find_charge(order: Order) -> str:
     raise NotPerformed("Stripe has no such charge")
 
 
-@app.effect(not_performed=ConnectionRefusedError, on_uncertain="continue")
+@app.effect(on_uncertain="continue")
 def mail(order: Order, kind: str) -> None:
-    with smtplib.SMTP(environ["SMTP_HOST"], timeout=30) as smtp:
-        smtp.sendmail(
-            "shop@example.org",
-            order.email,
-            f"Subject: {kind}\r\n\r\n{order.id}",
-        )
+    message = message_from_string(f"Subject: {kind}\n\n{order.id}")
+    message["From"] = "shop@example.org"
+    message["To"] = order.email
+    smtp.send(lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
 
 
 @app.handler
