@@ -15,6 +15,7 @@ from journal import (
     JobParkedError,
     NotPerformed,
     Retry,
+    current_attempt,
 )
 from tests.support.apps import DAY, Crash, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub
@@ -126,6 +127,21 @@ def test_failed_lookups_have_their_own_budget(service: Service, option: str) -> 
     job = service.job(service.effect(send := Stub(TimeoutError()), lookup := Stub(Boom()), **{option: Boom}))
     service.recover(*[DAY] * 6)
     assert (status(job), send.count, lookup.count) == (("parked", "retries-exhausted"), 1, 3)
+
+
+def test_cancelled_lookup_stops_waiting_and_its_answer_is_ignored(service: Service) -> None:
+    waits = []
+
+    def find(_order: int) -> None:
+        signal = current_attempt().signal
+        waits.append(signal.wait(0))
+        signal.cancel()  # As the journal does at the deadline, which is always 30 seconds in an app.
+        waits.append(signal.wait(DAY))
+        raise NotPerformed
+
+    service.job(service.effect(send := Stub(TimeoutError()), find))
+    service.recover(*[DAY] * 6)
+    assert (waits, send.count) == ([False, True] * 3, 1)
 
 
 def test_last_run_is_reconciled_but_not_repeated(service: Service) -> None:

@@ -51,3 +51,18 @@ def test_helper_works_in_a_fake_attempt() -> None:
         sql.install(db)
 
         assert sql.once(db, lambda: 7) == 7
+
+
+def test_lookup_gets_a_signal_that_the_test_can_cancel() -> None:
+    async def wait() -> bool:
+        return bool(await current_attempt().signal.wait(60))
+
+    with fake_attempt(reconcile_timeout=60) as attempt:
+        assert current_attempt().signal.wait(0) is False
+        attempt.signal.cancel()
+        assert asyncio.run(wait())
+
+
+def test_signal_outside_a_lookup_raises() -> None:
+    with fake_attempt(), pytest.raises(RuntimeError, match="only in a lookup"):
+        current_attempt().signal.wait(0)
