@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import inspect
 from collections.abc import Callable, Collection, Mapping
 from datetime import timedelta
 from functools import partial
@@ -60,6 +61,8 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         **options: Any,
     ) -> None:
         _functions.check_internals()
+        for tool, lookup in (reconcile or {}).items():
+            _check_lookup(tool, lookup)
         super().__init__(**options)
         names = {repeatable} if isinstance(repeatable, str) else set(repeatable)
         self._app = app
@@ -159,3 +162,10 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
             if durable_exec.is_non_retryable(error):
                 mark_misuse(error)  # A replay would raise it again, so park the job unless the handler catches it.
         raise error
+
+
+def _check_lookup(tool: str, lookup: Callable[..., Any]) -> None:
+    """Refuse a lookup such as `lambda order=order: ...`, which would look for the `RunContext` and find nothing."""
+    first = next(iter(inspect.signature(lookup).parameters.values()), None)
+    if first is None or first.default is not first.empty:
+        raise TypeError(f"the lookup of tool {tool!r} gets the RunContext; give it a first parameter without a default")

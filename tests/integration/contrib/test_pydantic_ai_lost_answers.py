@@ -283,3 +283,9 @@ def test_name_that_matches_no_tool_is_logged(app: App, caplog: pytest.LogCapture
     submit(app, DynamicToolset(lambda ctx: toolset, id="any") if kind == "dynamic" else toolset, reconcile=lookups)
     app.recover()
     assert [vars(record)["names"] for record in caplog.records if "unknown_tools" in record.message] == [["refnd"]]
+
+
+@pytest.mark.parametrize("lookup", [lambda: None, lambda order=7: None], ids=["no parameter", "default"])
+def test_lookup_without_a_parameter_for_the_context_is_refused(app: App, lookup: Any) -> None:
+    with pytest.raises(TypeError, match="tool 'refund' gets the RunContext"):
+        JournalDurability(app, reconcile={"refund": lookup})
