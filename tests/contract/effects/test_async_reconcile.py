@@ -294,7 +294,7 @@ def test_sync_api_rejects_coroutine_functions(path: Path) -> None:
         async with journal.open_async(path) as a:
             for call in (
                 lambda: a.sync.effect("k", run=failing, reconcile=unused()),
-                lambda: a.sync.effect("k", run=unused(), reconcile=failing),  # type: ignore[arg-type]  # deliberately invalid
+                lambda: a.sync.effect("k", run=unused(), reconcile=failing),
                 lambda: a.sync.run_effect("k", failing),
                 lambda: a.sync.step("k", failing),
                 lambda: a.sync.recover(intents=failing),  # type: ignore[arg-type]  # deliberately invalid

@@ -45,7 +45,7 @@ class DeliveryLog:
 
         return self._styled(plain, coroutine)
 
-    def find(self, key: Any) -> Callable[[Any], Any]:
+    def find(self, key: Any) -> Callable[[], Any]:
 
         def plain() -> str:
             self.lookups.append(key)
