@@ -215,7 +215,10 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
     LOG.write_text(lines[5] + lines[1] + lines[4])
 
     assert losses("first", "last") == [("lines", 1, 1), ("lines", 3, 4)]
-    assert "lack positions 3 to 4" in run(*CONFIRM, "--logs", LOG).stderr
+    refusal = run(*CONFIRM, "--logs", LOG)
+    assert (refusal.exit_code, "--max-missing 3 " in refusal.stderr, is_confirmed()) == (2, True, False)
+    assert "lack positions 3 to 4" in run(*CONFIRM, "--logs", LOG, "--max-missing", 3).stderr
+    assert is_confirmed()
 
 
 def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytest.LogCaptureFixture) -> None:
@@ -225,7 +228,7 @@ def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytes
 
     assert losses("first", "last") == [("lines", 2, 2)]
     with journal.open("copy") as j:
-        j.confirm_restored(logs=[LOG])
+        j.confirm_restored(logs=[LOG], max_missing=1)
     assert "old_logs_incomplete" in caplog.text
 
 
@@ -396,7 +399,7 @@ def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str,
 def test_forged_failure_does_not_make_an_effect_run(app: App) -> None:
     app.journal.backup("copy")
     app.journal.effect("mail-17", run=lambda: "sent")
-    forged = {"position": 9, "key": "mail-17", "attempt": 1, "reason": "not-performed", "kind": "durability/effect"}
+    forged = {"position": 3, "key": "mail-17", "attempt": 1, "reason": "not-performed", "kind": "durability/effect"}
     json_logger(LOG).warning("effect_failed", journal_id=app.journal.journal_id, **forged)
     run_json(*CONFIRM, "--logs", LOG)
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -68,6 +69,20 @@ class Shop:
         assert record is not None
         assert record.phase == "uncertain"
         return record.reason, record.proof
+
+
+def confirm_despite_gaps(j: journal.Journal, logs: list[Path], **options: Any) -> int:
+    """Confirm like an operator who has no more files: at once, or with the number in the error. Return that number."""
+    try:
+        j.confirm_restored(logs=logs, **options)
+    except ValueError as error:
+        advice = re.search(r"max_missing=(\d+)", str(error))
+        if advice is None:
+            raise
+        missing = int(advice[1])
+        j.confirm_restored(logs=logs, max_missing=missing, **options)
+        return missing
+    return 0
 
 
 def refuse(*_: object) -> None:

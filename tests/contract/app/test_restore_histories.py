@@ -14,7 +14,7 @@ import pytest
 import journal
 from journal import Accepted, Intent, Uncertain
 from journal.admin import Admin
-from tests.support.restores import Placed, Shop, clear, deny, refuse
+from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]
 
@@ -84,7 +84,7 @@ def lost_effects(shop: Shop) -> int:
 
 def read_logs(shop: Shop, readings: str) -> None:
     for names in READINGS[readings]:
-        shop.j.confirm_restored(logs=[shop.logs[0].with_name(name) for name in names])
+        confirm_despite_gaps(shop.j, [shop.logs[0].with_name(name) for name in names])
 
 
 def name_actions(value: object) -> str | None:

@@ -348,6 +348,32 @@ def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
 
+    admin = Admin(shop.j)
+    assert admin.status().duplicates == 1
+    assert admin.acknowledge("a", actor="ann", reason="apologized")
+    shop.j.confirm_restored(logs=shop.logs)
+    assert (admin.duplicates(), list(shop.j.verify())) == ([], [])
+
+
+@pytest.mark.parametrize("allowed_by", ["lookup", "resolve", "clear"])
+def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) -> None:
+    shop.lose(lambda: shop.j.effect("k", run=shop.send))
+    shop.j.confirm_restored(logs=shop.logs)
+    if allowed_by == "lookup":
+        shop.j.effect("k", run=shop.send, reconcile=refuse)
+    elif allowed_by == "resolve":
+        shop.j.effect("k", run=shop.send)
+        deny(shop)
+    else:
+        shop.j.effect("k", run=shop.send, reconcile=shop.find)
+        clear(shop)
+    shop.j.effect("k", run=shop.send)
+
+    shop.j.confirm_restored(logs=shop.logs)
+
+    assert (shop.sent, Admin(shop.j).duplicates()) == (["mail", "mail"], [])
+    assert "lost_effect_repeated" not in shop.logs[0].read_text()
+
 
 @pytest.mark.parametrize("is_undone, requests", [(False, 1), (True, 2)])
 def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(

@@ -1,11 +1,14 @@
 """An asynchronous failover while two workers are busy. They keep running, and clients repeat their requests."""
 
 import contextlib
+import logging
 import re
 import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
+
+import pytest
 
 from journal import Accepted, App, NotPerformed
 from journal.admin import Admin
@@ -15,6 +18,7 @@ from tests.faults.postgres.audit import Restore
 from tests.faults.postgres.network import Proxy
 from tests.faults.postgres.shop import Order, Provider, Shop, new_orders, work
 from tests.support.postgres import Cluster
+from tests.support.restores import confirm_despite_gaps
 from tests.support.service import BY
 from tests.support.threads import wait_until
 
@@ -23,8 +27,15 @@ OPPOSITES = {"ship": "refund", "refund": "ship"}
 
 
 def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_contradicts_none(
-    *, cluster: Cluster, proxy: Proxy, copy_server: Callable[[str], Restore], processes: Processes, tmp_path: Path
+    *,
+    cluster: Cluster,
+    proxy: Proxy,
+    copy_server: Callable[[str], Restore],
+    processes: Processes,
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
+    caplog.set_level(logging.INFO)
     provider = Provider(tmp_path)
     logs = [tmp_path / f"worker-{number}.log" for number in range(2)]
     workers = [processes.start(work, proxy.url, tmp_path, log) for log in logs]
@@ -58,7 +69,10 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         poll(lambda: has_jobs(app, orders) and all(map(is_at_rest, app.jobs())))
         assert (provider.attempts(after=crashed_at), provider.lookups()) == ([], [])
 
-        app.journal.confirm_restored(logs=logs)
+        client_log = tmp_path / "client.log"
+        client_log.write_text(caplog.text)
+        missing = confirm_despite_gaps(app.journal, [*logs, client_log])
+        assert missing < 1_000  # Only commits whose replies were lost count, and not the jump of the positions.
         decisions: Counter[str] = Counter()
         poll(lambda: operate(app, provider, decisions) and have_ended(provider, orders))
         assert list(app.journal.verify()) == []
@@ -67,7 +81,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         worker.send("stop")
         worker.value()
     deliveries = provider.deliveries()
-    print(f"{deliveries.total()} effects; decisions: {dict(decisions)}")
+    print(f"{deliveries.total()} effects; {missing} records without a line; decisions: {dict(decisions)}")
     for order in orders:
         charges = 0 if order.route == "reaction" else 1
         endings = deliveries["ship", order.id] + deliveries["refund", order.id]

@@ -21,6 +21,7 @@ from tests.faults.restores.provider import (
 from tests.faults.restores.service import serve
 from tests.faults.restores.verdict import Result
 from tests.support.lines import read_lines
+from tests.support.restores import confirm_despite_gaps
 
 PAIRS = [
     (kind, route)
@@ -66,9 +67,8 @@ class Drill:
             self._serve(self._retries(0.2) + self._new_orders(4))
             self._sent_unconfirmed.update(self._provider.counts() - delivered)
             with journal.open(self.location) as j:
-                j.confirm_restored(
-                    logs=sorted(self.directory.glob("*.log")) if has_logs else (), look_up_for=look_up_for
-                )
+                logs = sorted(self.directory.glob("*.log")) if has_logs else []
+                confirm_despite_gaps(j, logs, look_up_for=look_up_for)  # Kills leave gaps.
             self._serve(self._retries(0.3), restarts=False)
             if is_first and not reuses_backup:
                 self.back_up()

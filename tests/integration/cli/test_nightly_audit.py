@@ -189,6 +189,38 @@ def test_cut_line_fails_only_while_its_record_is_in_the_period(tmp_path: Path, l
     assert "cannot read this log line" in nightly_audit(path, logs)
 
 
+def test_records_that_a_restore_has_lost_are_ignored(location: Location, logs: Path, logger: Any) -> None:
+    with journal.open(logs.parent / "lost", logger=logger) as j:
+        j.append("orders", 1, op_id="saved")
+        j.backup(logs.parent / "backup")
+        j.append("orders", 2, op_id="lost")
+    journal.restore(logs.parent / "backup", location)
+    with journal.open(location, logger=logger) as j:
+        j.append("orders", 3, op_id="new")
+
+    assert "2 of 2 records" in nightly_audit(location, logs)
+    assert "lost in a restore" in command("audit", "logs", location, *logs.iterdir(), status=1)
+
+
+@pytest.mark.parametrize("option", ["--since=25h", "--complete"])
+def test_max_missing_excuses_lines_except_the_intent_of_a_finished_run(
+    location: Location, logs: Path, option: str
+) -> None:
+    log = logs / "service.log"
+    with journal.open(location, logger=json_logger(log)) as j:
+        j.append("orders", 1, op_id="1")
+        j.effect("mail", run=lambda: "sent")
+    *_, event, intent, outcome = log.read_text().splitlines(keepends=True)
+    audit_allowing = ("audit", "logs", location, log, option, "--max-missing")
+
+    log.write_text(intent)
+    command(*audit_allowing, 1, status=1)
+    command(*audit_allowing, 2)
+
+    log.write_text(event + outcome)
+    assert "a kill does not explain" in command(*audit_allowing, 2, status=1)
+
+
 def test_period_in_the_future_is_an_error(tmp_path: Path) -> None:
     assert "in the future" in command("audit", "logs", tmp_path, __file__, "--since", "2999-01-01", status=2)
 

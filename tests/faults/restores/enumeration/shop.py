@@ -12,6 +12,7 @@ from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUncertainError, EffectUnresolvedError
 from journal.testing import ManualClock
 from tests.faults.restores.enumeration.provider import RECEIPT, WINDOW_SECONDS, Answer, DeclinedError, Provider
+from tests.support.restores import confirm_despite_gaps
 
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
@@ -79,7 +80,7 @@ class Shop:
         self.is_confirmed = False
 
     def confirm(self) -> None:
-        self.j.confirm_restored(logs=[self._log])
+        confirm_despite_gaps(self.j, [self._log])  # The jump between two restores in one second looks like a gap.
         self.is_confirmed = True
 
     def needs_operator(self) -> bool:
