@@ -366,6 +366,8 @@ def test_address_that_the_server_does_not_support_can_be_permanent(app: App, ser
         (STEPS["RCPT"], "535 expired"),
         (STEPS["DATA"], "530 log in first"),
         (FINAL, "530 log in first"),
+        (FINAL, "550 5.4.5 daily limit exceeded"),
+        (STEPS["RCPT"], "553 5.1.8 unknown domain of the sender"),
     ],
 )
 def test_refusal_of_the_caller_is_a_plain_not_performed(send: Send, server: Server, reply: str, fault: str) -> None:
