@@ -313,7 +313,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, tmp_path: Path) -> None:
         page.get_by_role("link", name="Retry", exact=True).click()
         page.get_by_label("Reason").fill("the bank is back")
         page.get_by_role("button", name="Retry 100 jobs").click()
-        page.get_by_role("link", name="Resolve").click()
+        page.get_by_role("link", name="Resolve", exact=True).click()
         expect(page.locator("tr", has_text="mail(invoice=7)")).to_contain_text("remind remind-7")
         submit_selection(page, "Resolve selected", choice="They did not happen: resend")
 

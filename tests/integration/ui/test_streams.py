@@ -355,4 +355,4 @@ def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> No
         effect = client.get("effect", params={"key": '"fee"'}).raise_for_status().text
 
     assert "Resolve it with a result" in consumer
-    assert "Record a result in its place" in effect
+    assert "Resolve it with a result" in effect
