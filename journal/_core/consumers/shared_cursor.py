@@ -45,12 +45,20 @@ class SharedCursor(SavedCursor):
         is_unowned = self.row.kind == RECOVER_KIND and not self.row.owner  # Otherwise `_save` has more to decide.
         return super().save_with(position, outcome) if is_unowned else None
 
-    def begin_retry(self) -> Steps[None]:
-        """Name this handle in the row, so that the next call can count its death. That keeps nobody else out."""
+    def begin_retry(self) -> Steps[bool]:
+        """Name this handle in the row, so that the next call can count its death. That keeps no other call out.
+
+        Return `False` if the row already names a live handle.
+        """
         if (yield from self._has_live_owner()):
-            return
+            return False
         crashes = self.row.crashes + bool(self.row.owner)
         yield from self._replace_row(replace(self.row, kind=RECOVER_KIND, owner=self._ctx.store.owner, crashes=crashes))
+        return True
+
+    def leave_retry(self) -> Steps[None]:
+        """Undo `begin_retry` for a retry that stays queued, so that closing this handle does not count as a death."""
+        return self._replace_row(replace(self.row, owner=0))
 
     def _has_live_owner(self) -> Steps[bool]:
         if not self.row.owner:
