@@ -23,6 +23,7 @@ SUITES = {
     "unit": "unit.suite",
     "events": "events.suite",
     "jobs": "jobs.suite",
+    "order": "order",
     "lock": "lock",
     "standby": "standby.suite",
     "flow": "jobs.flow",

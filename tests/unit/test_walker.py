@@ -57,6 +57,9 @@ class FakeSource:
     pages: list[list[Order]]
     calls: list[str] = field(default_factory=list)
 
+    def monotonic(self) -> float:
+        return 0
+
     def read_page(self) -> Steps[list[Order]]:
         return done(self.pages.pop(0) if self.pages else [])
 

@@ -56,7 +56,7 @@ def serve(location: str, directory: Path, concurrency: int) -> None:
     with journal.open(location, logger=RecordingLogger()) as j:
         send_to_parent("ready")
         retry = Retry(initial=0.002, maximum=0.002)
-        j.consume("orders", intents=intents, start="beginning", concurrency=concurrency, retry=retry)
+        j.consume("orders", intents=intents, start="beginning", concurrency=concurrency, ordered_by=None, retry=retry)
 
 
 class Service:

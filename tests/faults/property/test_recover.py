@@ -95,7 +95,9 @@ def recover(
     with open_quietly(path) as j:
         providers.prepare(j)
         j.append_all("s", [(str(index), numbers) for index, numbers in enumerate(implied)])
-        settled = j.recover(0, intents=intents, concurrency=concurrency, **policies)
+        settled = j.recover(
+            0, intents=intents, concurrency=concurrency, ordered_by=lambda event: event.position % 4, **policies
+        )
         phases = [[event.phase for event in j.history(("k", number))] for number in range(len(kinds))]
         assert list(j.verify()) == []
         assert len(providers.done) == len(set(providers.done)), "an effect was done twice"

@@ -165,6 +165,8 @@ class Recovery:
 
     def __init__(self, sim: EffectSimulation, after: int = 0, **options: Any) -> None:
         self.options = {"on_uncertain": "continue", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
+        if self.options["concurrency"] == 4:  # There are too few streams to keep that many workers busy.
+            self.options["ordered_by"] = None
         self.seen: dict[int, Any] = {}
         self._sim = sim
         self._after = after

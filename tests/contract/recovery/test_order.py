@@ -1,0 +1,193 @@
+"""With `concurrency`, the events of a stream stay in order, and planning stays close to the running events."""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+
+from journal import Committed, Intent, Journal, NotPerformed, Settled
+from tests.support.stubs import Boom, raising
+from tests.support.threads import BackgroundCall, wait_until
+
+
+class Bank:
+    """Sends one request for each event, such as "ann charge". `during` has functions to call inside some of them."""
+
+    def __init__(self, j: Journal) -> None:
+        self.j = j
+        self.sent: list[str] = []
+        self.during: dict[str, Callable[[], object]] = {}
+        self.seconds = 0.0
+
+    def append(self, *names: str, stream: str | None = None) -> list[int]:
+        return [self.j.append(stream or name[:3], {"customer": name[:3]}, op_id=name).position for name in names]
+
+    def send(self, name: str) -> None:
+        self.during.pop(name, lambda: None)()
+        self.sent.append(name)
+
+    def intents(self, event: Committed) -> list[Intent]:
+        return [Intent(event.op_id, partial(self.send, event.op_id), idempotent=False)]
+
+    def generate(self, event: Committed) -> Iterator[Intent]:
+        yield from self.intents(event)
+
+    def hold(self, name: str, *, until: str) -> None:
+        self.during[name] = partial(wait_until, lambda: until in self.sent)
+
+    def recover(self, **options: Any) -> Settled:
+        defaults: dict[str, Any] = {"intents": self.intents, "concurrency": 2}
+        return self.j.recover("bank", **defaults | options)
+
+    def stop_the_clock(self) -> None:
+        self.j._ctx.monotonic = lambda: self.seconds
+
+
+@pytest.fixture
+def bank(j: Journal) -> Bank:
+    return Bank(j)
+
+
+@pytest.mark.parametrize("intents", ["intents", "generate"])
+def test_refund_waits_for_its_charge_without_taking_a_worker(bank: Bank, intents: str) -> None:
+    *_, last = bank.append("ann charge", "ann refund", "ann fee", "bob charge", "bob refund")
+    bank.hold("ann charge", until="bob refund")
+
+    assert bank.recover(intents=getattr(bank, intents)) == last
+    assert bank.sent == ["bob charge", "bob refund", "ann charge", "ann refund", "ann fee"]
+
+
+@pytest.mark.parametrize("method", ["recover", "consume", "consumer"])
+def test_function_chooses_the_events_that_stay_in_order(bank: Bank, method: str) -> None:
+    *_, last = bank.append("ann charge", "ann refund", "bob charge", stream="payments")
+    bank.hold("ann charge", until="bob charge")
+    options: dict[str, Any] = {"intents": bank.intents, "start": "beginning", "concurrency": 2}
+    options["ordered_by"] = lambda event: event.data["customer"]
+
+    if method == "recover":
+        bank.j.recover("bank", **options)
+    elif method == "consumer":
+        with bank.j.consumer("bank", **options):
+            bank.j.wait_for_cursor("bank", last)
+    else:
+        consumer = BackgroundCall(lambda: bank.j.consume("bank", **options))
+        bank.j.wait_for_cursor("bank", last)
+        bank.j.close()
+        consumer.result()
+
+    assert bank.sent == ["bob charge", "ann charge", "ann refund"]
+
+
+def test_events_whose_function_returns_none_stay_in_order(bank: Bank) -> None:
+    bank.append("ann charge", "bob charge", "cat charge")
+    bank.hold("ann charge", until="cat charge")
+
+    bank.recover(ordered_by=lambda event: {"cat": 1}.get(event.stream))
+
+    assert bank.sent == ["cat charge", "ann charge", "bob charge"]
+
+
+def test_events_overtake_each_other_without_an_order(bank: Bank) -> None:
+    bank.append("ann charge", "ann refund")
+    bank.hold("ann charge", until="ann refund")
+
+    bank.recover(ordered_by=None)
+
+    assert bank.sent == ["ann refund", "ann charge"]
+
+
+def test_earlier_waiting_events_finish_after_a_failure_and_its_stream_stops(bank: Bank) -> None:
+    _, refund, _, _ = bank.append("ann charge", "ann refund", "bob charge", "bob refund")
+    bank.during["bob charge"] = raising(NotPerformed("down"))
+    other = Journal(bank.j._handle)  # `j` may be an adapter of the async API.
+    bank.during["ann charge"] = partial(wait_until, lambda: list(other.effects(phase="failed")))
+
+    settled = bank.recover(concurrency=4)
+
+    assert (settled, bank.sent) == (refund, ["ann charge", "ann refund"])
+    assert settled.stopped is not None
+    assert settled.stopped.op_id == "bob charge"
+
+
+def test_timeout_starts_no_waiting_event(bank: Bank) -> None:
+    charge, _, _ = bank.append("ann charge", "ann refund", "bob charge")
+    bank.stop_the_clock()
+
+    def outlast_the_timeout() -> None:
+        wait_until(lambda: bank.sent)
+        bank.seconds += 61
+
+    bank.during["ann charge"] = outlast_the_timeout
+
+    settled = bank.recover(timeout=60)
+
+    assert (settled, bank.sent) == (charge, ["bob charge", "ann charge"])
+    assert settled.stopped is not None
+    assert (settled.stopped.op_id, settled.stopped.reason) == ("ann refund", "timeout")
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+@pytest.mark.parametrize("result, error", [(raising(Boom()), Boom), (list, TypeError), (object, TypeError)])
+def test_unusable_order_names_its_event_and_keeps_the_cursor_before_it(
+    bank: Bank, concurrency: int, result: Callable[[], object], error: type[Exception]
+) -> None:
+    _, refund, _, _ = bank.append("ann charge", "ann refund", "bob charge", "cat charge")
+
+    with pytest.raises(error, match="order of event 'bob charge' in stream 'bob'"):
+        bank.recover(concurrency=concurrency, ordered_by=lambda event: result() if event.stream == "bob" else "all")
+
+    assert (bank.j.cursor("bank"), bank.sent) == (refund, ["ann charge", "ann refund"])
+    assert bank.recover().ran == 2
+
+
+def test_event_without_effects_needs_no_order(bank: Bank) -> None:
+    (position,) = bank.append("ann login")
+
+    assert bank.recover(intents=lambda _: [], ordered_by=raising(Boom())) == position
+
+
+async def find_customer(_: Committed) -> str:
+    return "ann"
+
+
+@pytest.mark.invalid_input
+@pytest.mark.parametrize("ordered_by", ["customer", False, lambda: 1, find_customer])
+def test_invalid_order_raises_before_anything_runs(bank: Bank, ordered_by: object) -> None:
+    bank.append("ann charge")
+
+    with pytest.raises((TypeError, ValueError), match="ordered_by must"):
+        bank.recover(ordered_by=ordered_by)
+
+    assert (bank.sent, bank.j.cursors()) == ([], [])
+
+
+@pytest.mark.parametrize("concurrency, effects_min", [(1, 36), (8, 12), (64, 1)])
+def test_slow_intents_leave_time_for_effects_and_end_at_the_timeout(
+    bank: Bank, concurrency: int, effects_min: int
+) -> None:
+    bank.j.append_all("ann", [(str(number), 1) for number in range(256)])
+    bank.stop_the_clock()
+
+    def intents(event: Committed) -> list[Intent]:
+        bank.seconds += 0.01
+        return bank.intents(event)
+
+    settled = bank.recover(intents=intents, concurrency=concurrency, timeout=0.5)
+
+    assert settled.ran >= effects_min
+    assert bank.seconds < 0.7
+
+
+@pytest.mark.slow
+def test_few_large_events_of_one_stream_are_planned_ahead(bank: Bank) -> None:
+    for number in range(30):
+        bank.j.append("ann", "x" * 900_000, op_id=str(number))
+    ahead: list[int] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        ahead.append(event.sequence - len(bank.sent))
+        return bank.intents(event)
+
+    assert bank.recover(intents=intents, concurrency=4).ran == 30
+    assert max(ahead) <= 12
