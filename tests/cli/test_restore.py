@@ -221,6 +221,37 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
     assert is_confirmed()
 
 
+@pytest.mark.usefixtures("intent")
+def test_confirmation_does_not_repeat_the_preparations() -> None:
+    window, result = run(*CONFIRM, "--logs", LOG).output.splitlines()
+
+    assert "costs a lookup" in window
+    assert result == "the restore is confirmed"
+
+
+@pytest.mark.usefixtures("intent")
+def test_confirmation_without_logs_states_the_risk() -> None:
+    assert "no logs were given" in run(*CONFIRM, "--dry-run").stderr
+    assert "can happen twice" in run(*CONFIRM).stderr
+    assert "no logs were given" not in run(*CONFIRM, "--trust-lookups").output
+
+
+def test_added_file_is_not_taken_for_all_the_logs(app: App) -> None:
+    app.journal.backup("copy")
+    for number in range(3):
+        app.journal.step(str(number), lambda: 1)
+    *earlier, last = LOG.read_text().splitlines(keepends=True)
+    LOG.write_text("".join(earlier))
+    Path("last.log").write_text(last)
+    run_json(*CONFIRM, "--logs", LOG)
+
+    added = run(*CONFIRM, "--logs", "last.log")
+
+    assert "the logs lack" not in added.output
+    assert "pass all the files together" in added.stderr
+    assert run(*CONFIRM, "--logs", LOG, "last.log").stderr == ""
+
+
 def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytest.LogCaptureFixture) -> None:
     app.journal.append_all("orders", [("1", 1), ("2", 2)])
     app.journal.backup("copy")
