@@ -46,6 +46,8 @@ ADVICE: Final = {
     "wrong-result": "The recorded result does not fit the return type of the function. Record the correct result.",
 }
 """What each state means, and what an operator should do."""
+GONE_ADVICE: Final = "Its event was deleted or erased, so its consumer will never run it for that event."
+"""Replaces the advice for a failed effect, which would promise a repeat."""
 
 _BY_PHASE: Final = {"intent": "started", "released": "interrupted"}
 _BY_REASON: Final = {

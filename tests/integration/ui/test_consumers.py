@@ -1,7 +1,9 @@
 """An operator unblocks consumers in the web interface."""
 
 import contextlib
+import json
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -75,6 +77,7 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
         j.recover("receipts", intents=lambda _: [mail])
         page.goto(str(client.base_url.join("consumer?name=receipts")))
         expect(page.locator("#records")).to_contain_text("Delayed until")
+        expect(page.locator("#heading .badge")).to_have_text("delayed")
         page.get_by_label("Retry now").check()
         submit(page, "Apply", "tries again")
         assert j.recover("receipts", intents=lambda _: [mail]).ran == 1
@@ -190,3 +193,31 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
         assert [each.action for each in status_of(j).actions] == ["skip", "retry", "move"]
         assert "has a new key runs for every event" in client.get('cursor?name="receipts"&to=0').text
         assert client.get("consumer?name=other").status_code == 404
+
+
+def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: Path) -> None:
+    noon = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 10**9
+    retry = journal.Retry(attempts=1, initial=600, maximum=600, jitter=False)
+    mail = journal.Intent("mail", Stub(journal.NotPerformed("down")), idempotent=False)
+    with journal.open(tmp_path, clock=lambda: noon) as j, mounted(j) as client:
+        j.append("orders", 1, op_id="1")
+        with j.consumer("receipts", intents=lambda _: [mail], start="beginning", retry=retry):
+            wait_until_stuck(j, "failed")
+            running = client.get("").text
+        stopped = client.get("").text
+
+    assert "by itself. Its next attempt is due by 2030-01-01 12:10:00 UTC." in running
+    assert "until you act" not in running
+    assert "next attempt" not in stopped
+
+
+def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        j.compact("sales", Payouts(j).refuse("ann").position)
+        (refused,) = j.effects(phase="failed")
+
+        text = client.get("effect", params={"key": json.dumps(refused.key)}).text
+
+    assert "will never run" in text
+    assert "runs again" not in text
+    assert "Let the effect run again" not in text
