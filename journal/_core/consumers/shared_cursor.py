@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal import _store
-from journal._core.consumers.crashes import CRASHING
 from journal._core.consumers.cursor_rows import SavedCursor
 from journal._core.consumers.ownership import is_running
 from journal._core.log.cursors import EFFECT_KINDS, RECOVER_KIND
@@ -103,11 +102,10 @@ class SharedCursor(SavedCursor):
             return new.cursor > saved.cursor
         if new.failure is None:  # Another call may have failed at an event that was appended after this one began.
             return _outcome(saved) == _outcome(self.row)
-        if saved.failure is not None and new.failure.reason == "in_flight":
+        is_delayed = saved.failure is not None and saved.failure.not_before > self._ctx.now()
+        if is_delayed and new.failure.reason == "in_flight":
             # This call has only waited. The one that made the attempt has saved what the next call needs to know.
-            must_stay = saved.failure.reason == CRASHING or saved.failure.not_before > self._ctx.now()
-            if must_stay:
-                return False
+            return False
         return _outcome(new) != _outcome(saved)
 
 
