@@ -10,6 +10,8 @@ import pytest
 
 import journal
 from journal import App, Committed, Intent, Retry
+from journal._core.consumers.ownership import OwnedCursor
+from journal._core.requests import Callback, Steps
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import BackgroundCall
 
@@ -89,3 +91,42 @@ def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path) -> None:
     app.journal.consume("mail", intents=intents, start="beginning")
     assert reported == []
     assert "consumer_failed" not in repr(logger.lines)
+
+
+@pytest.mark.parametrize("cancellations", [1, 2])
+@pytest.mark.parametrize("moment", ["consume", "enter", "exit"])
+def test_only_a_second_cancellation_leaves_the_cleanup_behind(
+    path: Path, monkeypatch: pytest.MonkeyPatch, moment: str, cancellations: int
+) -> None:
+    is_releasing, may_release, has_released = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    release = OwnedCursor.release
+
+    def release_slowly(cursor: OwnedCursor) -> Steps[None]:
+        is_releasing.set()
+        yield Callback(may_release.wait, ())
+        yield from release(cursor)
+        has_released.set()
+
+    async def serve(j: journal.AsyncJournal) -> None:
+        if moment == "consume":  # Without `start`, the consumer ends with an error.
+            await j.consume("mail", intents=lambda _: [])
+        async with j.consumer("mail", intents=lambda _: [], start="end" if moment == "exit" else None):
+            pass
+
+    async def main() -> None:
+        async with journal.open_async(path) as j:
+            await j.append("s", 1, op_id="1")
+            task = asyncio.create_task(serve(j))
+            await is_releasing.wait()
+            for _ in range(cancellations):
+                task.cancel()
+                for _ in range(10):
+                    await asyncio.sleep(0)
+            has_left = task.done()
+            may_release.set()
+            await has_released.wait()
+            await asyncio.wait([task])
+            assert (has_left, task.cancelled()) == (cancellations == 2, True)
+
+    monkeypatch.setattr(OwnedCursor, "release", release_slowly)
+    asyncio.run(main())
