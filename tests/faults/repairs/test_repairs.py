@@ -1,0 +1,51 @@
+"""Whatever fails and whatever an operator does, each effect happens once and in order, or is given up."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal._core.removal import compaction
+from recovery.window import Window
+from tests.faults.crash.support.processes import Processes
+from tests.faults.repairs.histories import Service, run_history
+from tests.faults.repairs.model import ViolationError
+from tests.faults.repairs.service import Clock, serve
+
+
+def test_sample_of_histories_breaks_no_rule(new_journal_location: Callable[[], str], processes: Processes) -> None:
+    for seed in range(4):
+        run_history(seed, new_journal_location(), processes)
+
+
+def run_campaign(directory: Path, processes: Processes, service: Service) -> None:
+    for seed in range(200):
+        run_history(seed, str(directory / str(seed)), processes, service)
+
+
+def serve_without_order(location: str, clock: Clock) -> None:
+    add = Window.add
+
+    def add_without_group(window: Any, operation: Any) -> None:
+        operation.order_group = None
+        add(window, operation)
+
+    pytest.MonkeyPatch().setattr(Window, "add", add_without_group)
+    serve(location, clock)
+
+
+@pytest.mark.slow(nightly=True)
+def test_event_that_does_not_wait_for_its_stream_is_out_of_order(tmp_path: Path, processes: Processes) -> None:
+    with pytest.raises(ViolationError, match=r"^out of order"):
+        run_campaign(tmp_path, processes, serve_without_order)
+
+
+@pytest.mark.slow(nightly=True)
+def test_compaction_that_ignores_skipped_events_loses_one(
+    tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction, "first_skip", lambda *_: None)
+
+    with pytest.raises(ViolationError, match=r"^lost"):
+        run_campaign(tmp_path, processes, serve)
