@@ -203,8 +203,10 @@ def test_dry_run_lists_only_the_skips_that_were_lost(app: App) -> None:
         skip_when_stuck(1)
         j.backup("copy")
         skip_when_stuck(2)
+        Admin(j).dismiss_event("mailer", 1, **SIGNED)
 
-    assert losses("consumer", "op_id") == [("skip", "mailer", "2")]
+    lost = sorted(losses("consumer", "action", "op_id"))
+    assert lost == [("skip", "mailer", "dismiss", "1"), ("skip", "mailer", "skip", "2")]
 
 
 def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:

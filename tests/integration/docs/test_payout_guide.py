@@ -97,7 +97,7 @@ def test_each_seller_is_paid_once_through_all_incidents(tmp_path: Path, monkeypa
             check_output(block, expected, output)
 
             # Do what the text between the commands asks for.
-            if command.startswith("journal retry"):
+            if command.startswith("journal resolve"):
                 wait_until(lambda: "bob" in read("mail.txt"))
                 wait_for_server_log("startup complete", 3)  # Two workers, and the killed one's replacement.
             elif command.startswith("kill -HUP"):
