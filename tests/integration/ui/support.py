@@ -28,6 +28,7 @@ ACTION_PATHS = (
     "restore",
     "consumer",
     "skipped",
+    "dismiss",
     "cursor",
 )
 PAGES = {

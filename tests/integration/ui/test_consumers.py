@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
+from prometheus_client import CollectorRegistry
 
 import journal
 from journal.admin import Admin
+from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.exports import Exports
 from tests.support.payouts import Payouts
@@ -94,8 +96,8 @@ def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest
 
         page.goto(f"{client.base_url}consumers")
         page.get_by_role("link", name="payouts").click()
-        page.locator(".card", has_text="1 refused call").get_by_role("link").click()
-        page.get_by_label("It did not happen").check()
+        page.locator(".card", has_text="1 refused call").get_by_role("link", name="pay").click()
+        page.get_by_label("It did not happen: record only").check()
         submit(page, "Record outcome", "not performed")
         expect(page.locator("#heading")).to_contain_text("the same idempotency key")
         assert payouts.recover() == []
@@ -105,6 +107,80 @@ def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest
         assert payouts.recover() == ["pay ann", "mail ann"]
         assert payouts.recover() == []
         expect(page.locator("#refused, #skipped")).to_have_count(0)
+
+
+@pytest.mark.needs("chromium")
+@pytest.mark.parametrize("store", ["lmdb", "postgres"])
+def test_refusals_are_dismissed_and_resent_alone_and_as_a_group(
+    page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str
+) -> None:
+    location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
+    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+        payouts = Payouts(j)
+        for seller in ("s4", "s3", "s2", "s1"):
+            payouts.refuse(seller)
+        payouts.closed.clear()
+
+        page.goto(str(client.base_url))
+        page.get_by_role("link", name="4 refused calls").click()
+        page.locator("#refused").get_by_role("link", name="s1").click()
+        submit(page, "Dismiss event", "was dismissed")
+
+        page.locator("#refused").get_by_role("link", name="s2").click()
+        page.get_by_label("It did not happen: resend").check()
+        submit(page, "Record outcome", "queued")
+        assert payouts.recover() == ["pay s2", "mail s2"]
+
+        page.goto(f"{client.base_url}consumers")
+        page.get_by_role("link", name="2 refused calls").click()
+        page.get_by_role("link", name="Resend the calls with this cause").click()
+        page.get_by_role("checkbox").first.check()
+        submit(page, "Send selected again", "2 effects")
+        assert payouts.recover() == ["pay s4", "mail s4", "pay s3", "mail s3"]
+        assert payouts.recover() == []
+        assert "refused call" not in client.get("").text
+
+
+@pytest.mark.needs("chromium")
+@pytest.mark.parametrize("resend", [False, True], ids=["no-retry", "failed-retry"])
+def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, tmp_path: Path, resend: bool) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        registry = CollectorRegistry()
+        registry.register(JournalCollector(j))
+        payouts = Payouts(j)
+        key = payouts.refuse("ann").effect_key("pay")
+        Admin(j).resolve(key, journal.NotPerformed("closed"), resend=resend, actor="bob", reason="reopened")
+        payouts.recover()
+        assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 1
+
+        page.goto(str(client.base_url))
+        expect(page.get_by_role("main")).not_to_contain_text("No effect needs attention")
+        expect(page.locator("#navigation .count")).to_have_text("1 to review")
+        page.get_by_role("link", name="Run or dismiss").click()
+        expect(page.locator("#skipped")).to_contain_text("Needs an operator")
+        submit(page, "Dismiss event", "was dismissed")
+
+        assert "No effect needs attention" in client.get("").text
+        assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 0
+        assert registry.get_sample_value("journal_consumer_refused_calls", {"path": j.path, "cursor": "payouts"}) == 0
+
+
+def test_old_page_neither_dismisses_an_answered_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        payouts = Payouts(j)
+        event = payouts.refuse("ann")
+        payouts.closed.clear()
+        (refused,) = j.effects(phase="failed")
+        Admin(j).resolve(refused.key, journal.NotPerformed("closed"), actor="bob", reason="reopened")
+
+        form = {"action": "dismiss", "position": refused.position, "reason": "paid by hand"}
+        assert client.post("dismiss", params={"key": json.dumps(refused.key)}, data=form).status_code == 409
+
+        form |= {"event": event.position, "position": status_of(j).skipped[0].at}
+        assert client.post("skipped?name=payouts", data=form).status_code == 303
+        assert client.post("skipped?name=payouts", data=form | {"action": "run-skipped"}).status_code == 409
+        assert "Its event was dismissed" in client.get("effect", params={"key": json.dumps(refused.key)}).text
+        assert payouts.recover() == []
 
 
 @pytest.mark.needs("chromium")
