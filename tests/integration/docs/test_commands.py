@@ -25,12 +25,18 @@ ALTERNATIVES = {
     "cancel": [["job_id", "--all"]],
     "erase": [["job_id", "--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
+    "skip": [["position", "--all"]],
     "cursor": [["--to", "--delete"]],
     "store restore": [["path", "--mark"]],
 }
 """Each of these commands needs one parameter from each of its lists. The first is the default."""
-COMPANIONS = {"--pass-logged": "--logs", "--follow": "--limit"}
-"""The second option is added to the first, which would otherwise need an earlier command or never end."""
+COMPANIONS = {
+    "--pass-logged": "--logs",
+    "--follow": "--limit",
+    "--failed": "--not-performed",
+    "--resend": "--not-performed",
+}
+"""The second option is added to the first, which would otherwise be refused or never end."""
 
 
 def read_lines(page: Path) -> Iterator[str]:
@@ -127,6 +133,8 @@ class Incident(Collector):
         """Cause the situation that a command is meant for."""
         if name in ("skip", "cursor") or "--consumer" in wanted:
             self._fail_consumer()
+            if "--dismiss" in wanted:
+                self.admin.skip_event("receipts", self.values["position"], actor="ann", reason="blocked")
         elif name.startswith("store "):
             self._prepare_store(name, wanted)
         elif name == "resolve":
