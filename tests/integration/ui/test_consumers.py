@@ -11,11 +11,13 @@ from playwright.sync_api import Page, expect
 from prometheus_client import CollectorRegistry
 
 import journal
+from journal._core.consumers import cursor_actions
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.exports import Exports
 from tests.support.payouts import Payouts
+from tests.support.races import Races
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
@@ -180,6 +182,21 @@ def test_old_page_neither_dismisses_an_answered_event_nor_runs_a_dismissed_one(t
         assert client.post("skipped?name=payouts", data=form).status_code == 303
         assert client.post("skipped?name=payouts", data=form | {"action": "run-skipped"}).status_code == 409
         assert "Its event was dismissed" in client.get("effect", params={"key": json.dumps(refused.key)}).text
+        assert payouts.recover() == []
+
+
+def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit(tmp_path: Path, races: Races) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        payouts = Payouts(j)
+        event = payouts.refuse("ann")
+        payouts.closed.clear()
+        admin = Admin(j)
+        admin.resolve(event.effect_key("pay"), journal.NotPerformed("closed"), actor="bob", reason="reopened")
+        form = {"action": "run-skipped", "event": event.position, "position": status_of(j).skipped[0].at, "reason": "x"}
+        by = {"actor": "eve", "reason": "paid by hand"}
+        races.before(cursor_actions, "commit", lambda: admin.dismiss_event("payouts", event.position, **by))
+
+        assert client.post("skipped?name=payouts", data=form).status_code == 409
         assert payouts.recover() == []
 
 
