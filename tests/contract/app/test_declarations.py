@@ -39,7 +39,7 @@ async def look_up() -> None: ...
         (lambda app: app.effect(once_per=lambda other: 1)(by_order), TypeError),
         (lambda app: app.effect(once_per="order")(by_order), TypeError),
         (lambda app: app.effect(exclude=["other"])(by_order), TypeError),
-        (lambda app: app.effect(by_order).reconcile(lambda: 1), TypeError),
+        (lambda app: app.effect(by_order).reconcile(lambda signal: 1), TypeError),
         (lambda app: app.effect(by_order).reconcile(look_up), TypeError),
         (lambda app: app.effect(grace=-1)(by_order), ValueError),
         (lambda app: app.effect(idempotent=timedelta(0))(by_order), ValueError),
