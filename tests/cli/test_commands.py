@@ -416,3 +416,11 @@ def test_log_prints_every_record_as_json(path: Path) -> None:
     assert run_json("store", "stats", path)[0]["head"] == len(entries)
     assert entries[1]["data"] == {"order": 2}
     assert {entry["kind"] for entry in entries} == {"operation", "durability/effect", "durability/step"}
+
+
+@pytest.mark.parametrize("options", [("--reason", "x", "--not-performed"), ("--not-performed", "x", "--reason")])
+def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, options: tuple[str, ...]) -> None:
+    found = run("resolve", path, "--all", "--name", "mail", *options, "--dry-run")
+
+    assert found.exit_code == 2
+    assert f"{options[-1]} needs a value before --dry-run" in found.stderr
