@@ -1,12 +1,14 @@
 """The ways to write a lookup. None of them gets an argument, which it could take for its order."""
 
 import functools
+import threading
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed, current_attempt
+from tests.support.threads import wait_for, wait_until
 
 
 class Bank:
@@ -104,3 +106,22 @@ def test_missing_argument_that_a_wrapper_hides_leaves_the_charge_unresolved(j: J
         assert caught.value.reason == reason
 
     assert bank.charges == ["order-7"]
+
+
+def test_lookup_still_finds_its_signal_after_the_call_has_given_up(j: Journal) -> None:
+    has_given_up = threading.Event()
+    has_started = threading.Event()
+    seen: list[bool] = []
+
+    def find() -> None:
+        has_started.set()
+        wait_for(has_given_up)
+        seen.append(current_attempt().signal.cancelled)
+
+    while not has_started.is_set():  # The first call runs the charge, and a lookup may time out before it starts.
+        with pytest.raises(EffectUnresolvedError):
+            j.effect("charge", run=Bank().charge, reconcile=find, reconcile_timeout=0.05)
+    has_given_up.set()
+
+    wait_until(lambda: seen)
+    assert all(seen)
