@@ -40,6 +40,7 @@ METHODS = {
     "backup",
     "clear_effect",
     "prune_effects",
+    "forget_events",
     "close",
     "confirm_restored",
     "cursor",
