@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -15,7 +16,6 @@ from journal._core.log.cursors import READ_MODEL_KINDS, read_cursors
 from journal._core.log.hooks import Hooks
 from journal._core.log.metadata import IMPORTED, decode_metadata
 from journal._core.log.reading import records_at
-from journal._core.log.restores import read_restored
 from journal._core.log.snapshots import prefix_of
 from journal._core.log.streams import Epoch, read_epochs
 from journal._core.log.tags.needs import read_needs
@@ -28,7 +28,6 @@ from journal._store import SNAPSHOTS, Reader, Row
 from journal.errors import describe_key
 
 _UNREAD: Final = "saved cursor {} has an unread or skipped event; see `journal status`"
-_UNACCEPTED: Final = (records.INTENT, records.FAILED, records.UNCERTAIN)
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,7 +77,7 @@ class Holds:
         self.named_streams |= {saved.stream for saved in self._cursors}
         own_prefixes = tuple(each.reducer.prefix for each in hooks.aggregates)
         self.reducer_prefixes = own_prefixes or tuple(_saved_reducer_prefixes(reader))
-        restore = read_restored(reader)
+        restore = store.read_restored(reader)
         self.is_unconfirmed = restore is not None and not restore.confirmed_at
         self._replayed = {event.position: job.op_id for job, event in dependents.command_events(reader)}
         self._dismissed = {
@@ -88,7 +87,7 @@ class Holds:
             if last.action == "dismiss"
         }
         self._unfinished: dict[int, list[StoredEffectEvent]] = {}
-        for row in store.checked(ledger.scan_phases(reader, *_UNACCEPTED)):
+        for row in store.checked(ledger.scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN)):
             if row.record.event_position and self._why_unfinished(row.record, may_be_retried=True):
                 self._unfinished.setdefault(row.record.event_position, []).append(row.record)
 
@@ -130,7 +129,9 @@ class Holds:
                 return False
         if read_needs(reader, self._hooks) != self.tags:
             return False
-        changed = (row for row in ledger.scan_phases(reader, *_UNACCEPTED) if row.position > self._head)
+        # Refusals are left out, because each batch would read them all. Resending a consumer's adds an action.
+        unsettled = chain(store.scan_all(reader, store.OPEN), store.scan_all(reader, store.UNRESOLVED))
+        changed = (row for row in unsettled if row.position > self._head)
         return not any(0 < row.record.event_position <= through for row in store.checked(changed))
 
     def of_readers(self, event: Row[OperationRecord], epoch: Epoch, *, has_state: bool) -> Iterator[Reason]:
