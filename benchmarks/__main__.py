@@ -24,6 +24,7 @@ SUITES = {
     "events": "events.suite",
     "jobs": "jobs.suite",
     "order": "order",
+    "forget": "forget",
     "lock": "lock",
     "standby": "standby.suite",
     "flow": "jobs.flow",
@@ -122,7 +123,7 @@ def main() -> None:
         type=_json_lines,
         default=str(WEBHOOKS),
         metavar="FILE",
-        help="the webhooks for `events`, one JSON value per line (default: 50 of GitHub's examples)",
+        help="the webhooks for `events` and `forget`, one JSON value per line (default: 50 from GitHub)",
     )
     args = parser.parse_args()
     if unknown := set(args.suites) - set(SUITES):
