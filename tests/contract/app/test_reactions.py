@@ -4,6 +4,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, make_dataclass
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 import journal
 from journal import App, Committed, Retry, errors
 from journal._core.jobs.queue.relay import Relay
+from journal._core.log import streams
 from journal.admin import Admin
 from journal.app.worker import dispatcher, services
 from journal.testing import ManualClock, fast_forward
@@ -318,6 +320,38 @@ def test_start_at_the_beginning_raises_after_a_compaction(new_app: NewApp) -> No
 
     with pytest.raises(errors.CompactedCursorError):
         deploy(new_app, start="beginning")
+
+
+def forget_orders(j: journal.Journal, clock: Clock) -> None:
+    """Forget the orders' events, and then their streams."""
+    j.save_cursor("other", j.head())
+    for _ in range(2):
+        clock.advance(2 * 10**9)
+        j.forget_events("order-", older_than=timedelta(seconds=1), with_streams=True)
+    assert j.streams() == []
+
+
+def test_new_reaction_needs_start_after_all_events_were_forgotten(new_app: NewApp, clock: Clock) -> None:
+    j = new_app().journal
+    j.append("order-1", Placed(1), op_id="old")
+    forget_orders(j, clock)
+
+    with pytest.raises(ValueError, match="there are events already"):
+        deploy(new_app)
+
+
+@pytest.mark.lmdb  # It needs two handles, so it brings its own PostgreSQL journal.
+@pytest.mark.postgres
+@pytest.mark.slow
+def test_start_at_the_beginning_raises_if_events_are_forgotten_before_the_cursor_is_saved(
+    new_app: NewApp, postgres_url: str, clock: Clock, races: Races
+) -> None:
+    with journal.open(postgres_url, events=Placed | Paid | Expired, clock=clock) as j:
+        j.append("order-1", Placed(1), op_id="old")
+        races.after(streams, "check_not_compacted", lambda: forget_orders(j, clock))
+
+        with pytest.raises(errors.CompactedCursorError):
+            deploy(lambda: new_app(postgres_url), start="beginning")
 
 
 def test_name_of_a_consumer_is_refused_until_its_cursor_is_copied(new_app: NewApp) -> None:

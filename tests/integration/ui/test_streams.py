@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from journal.ui import create_app
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.browser import serve
+from tests.support.stubs import Clock
 from tests.support.threads import BackgroundCall
 
 
@@ -37,6 +38,20 @@ def find_on_pages(client: httpx.Client, path: str, pattern: str) -> list[list[st
     while link := re.search(r'href="([^"]+)">Next page', pages[-1].text):
         pages.append(client.get(pages[-1].url.join(html.unescape(link[1]))).raise_for_status())
     return [re.findall(pattern, each.text) for each in pages]
+
+
+def test_pages_show_nothing_of_forgotten_events_and_streams(tmp_path: Path) -> None:
+    clock = Clock()
+    with journal.open(tmp_path / "journal", clock=clock) as j, mounted(j) as client:
+        for name in ("order-deleted", "order-emptied"):
+            j.save_cursor("mail", j.append(name, 1, op_id="old-id").position)
+            clock.advance(2 * 10**9)
+            j.forget_events("order-", older_than=timedelta(seconds=1), with_streams=True)
+        paths = ("", "streams", "stream?name=order-emptied", "consumer?name=mail")
+        text = "".join(client.get(path).raise_for_status().text for path in paths)
+
+    assert "order-emptied" in text
+    assert not re.search(r"order-\*|order-deleted|old-id", text)
 
 
 def store_two(tx: journal.Transaction) -> None:
