@@ -7,8 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from journal import Committed, Intent, Journal, Tag
+import journal
+from journal import Committed, Intent, Journal, Reducer, Tag
+from journal._core.log import past_states
 from journal.errors import CompactedCursorError
+from tests.support.races import Races
 from tests.support.stubs import Clock, Stub, unused
 from tests.support.usernames import Registered
 
@@ -141,6 +144,20 @@ def test_slow_recover_returns_no_cursor_beyond_events_that_it_has_missed(j: Jour
 
     with pytest.raises(CompactedCursorError):
         j.recover(intents=overtaken)
+
+
+def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, clock: Clock, races: Races) -> None:
+    counter = Reducer(type=int, initial=lambda: 0, apply=lambda count, _: count + 1)
+
+    def overtake() -> None:
+        j.compact("user-1", position)
+        forget_all_but_one(j, clock)
+
+    races.before(past_states, "_last_sequence", overtake)
+    with journal.open(path, state=counter, clock=clock) as j:
+        position = add_handled(j, 2)
+        with pytest.raises(CompactedCursorError):
+            j.load("user-1", before=position)
 
 
 def test_cursor_that_a_compaction_has_passed_keeps_the_records_that_stop_it(j: Journal, forget: Forget) -> None:
