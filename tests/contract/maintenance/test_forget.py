@@ -202,9 +202,10 @@ def test_each_unread_event_names_its_own_cursor(j: Journal, clock: Clock) -> Non
 
 def test_reducer_keeps_its_streams_also_from_a_handle_without_it(open_journal: Open, clock: Clock) -> None:
     reducer = sum_reducer("total", prefix="mail/")
+    with open_journal() as j:  # It saves no snapshots.
+        compacted = add(j)
+        add(j, stream="mail/b")
     j = open_journal(state=reducer)
-    compacted = add(j)
-    add(j, stream="mail/b")
     catch_up(j)
     clock.advance(LONGER)
     assert "a reducer needs them" in why_kept(j)
