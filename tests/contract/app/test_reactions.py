@@ -318,7 +318,7 @@ def test_start_at_the_beginning_raises_after_a_compaction(new_app: NewApp) -> No
     j = new_app().journal
     j.compact("order-1", through=j.append("order-1", Placed(1), op_id="old").position)
 
-    with pytest.raises(errors.CompactedCursorError):
+    with pytest.raises(errors.CompactedCursorError, match=r"save_cursor\('on/"):
         deploy(new_app, start="beginning")
 
 
