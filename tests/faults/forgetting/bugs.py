@@ -1,0 +1,17 @@
+"""Ways to disable a guard in a process. The campaign must notice each one."""
+
+from unittest import mock
+
+from journal._core.effects import intents
+from journal._core.log.reading import Scan
+
+
+def read_without_floor_check() -> None:
+    mock.patch.object(Scan, "_read_complete_page", Scan._read_page).start()
+
+
+def start_effects_without_guard() -> None:
+    mock.patch.object(intents, "guard_event").start()
+
+
+BUGS = {"unchecked-floor": read_without_floor_check, "unguarded-intent": start_effects_without_guard}
