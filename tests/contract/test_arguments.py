@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,8 @@ def do_nothing(tx: journal.Transaction, *arguments: object) -> None:
 
 
 VALID_ARGUMENTS: dict[str, Any] = {
+    "prefix": "s",
+    "older_than": timedelta(days=1),
     "command": do_nothing,
     "arguments": 1,
     "events": [],
