@@ -476,7 +476,7 @@ def test_new_reaction_starts_if_another_process_has_just_started_it(cluster: Sit
     first, second = cluster.deploy(events=Joined), cluster.start(events=Joined)
     for app in (first, second):
         app.reaction(Joined, name="welcome")(lambda event: cluster.done.append(event.stream))
-    races.before(relay, "has_unread", lambda: first.journal.append("user/1", Joined("ann"), op_id="join"))
+    races.before(relay, "has_had_events", lambda: first.journal.append("user/1", Joined("ann"), op_id="join"))
 
     second.recover()
 

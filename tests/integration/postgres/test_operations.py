@@ -54,7 +54,7 @@ def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_
         j.effect("mail", run=send)
         assert run_json("store", "owners", postgres_url) == []
     (late,) = [line for line in run("show", postgres_url, "mail").output.splitlines() if "effect late" in line]
-    assert 'reason "accepted"  proof "first"' in late
+    assert 'reason "accepted"  result "first"' in late
 
 
 def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_url: str) -> None:

@@ -150,7 +150,7 @@ def test_journal_without_handlers_shows_its_consumers_and_nothing_about_jobs(j: 
     with mounted(j) as client:
         text = re.sub(r"(?s)<(style|script|footer).*?</\1>", "", client.get("").text)
     assert re.findall("(?i)job|handler|worker|schedule|limit", text) == []
-    assert re.search(r"(?s)behind.*abandoned.*Lag \d", text)
+    assert re.search(r"(?s)delayed.*abandoned.*Lag \d", text)
 
 
 def test_paging_lists_each_stream_event_and_consumer_once(j: Journal) -> None:
