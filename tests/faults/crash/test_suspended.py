@@ -431,6 +431,12 @@ def use_all(workspace: Workspace, name: str) -> None:
 LINES_TRIED = 15
 
 
+def lines_to_try(count: int) -> list[int]:
+    """Spread the pauses over a run of `count` lines. The last leaves a margin, because another run can be shorter."""
+    step = count // LINES_TRIED
+    return [*range(1, step * LINES_TRIED, step), count - step // 2]
+
+
 def try_open(workspace: Workspace) -> int:
     """Try to open the journal. Return 0 on success, or the PID of the blocking process."""
     try:
@@ -448,7 +454,7 @@ def test_suspended_creator_is_identified_if_it_blocks_open(
     number = processes.run(open_close_and_suspend, Workspace(str(tmp_path_factory.mktemp("whole"))), 0)
     results = set()
 
-    for occurrence in range(1, number + 1, number // LINES_TRIED):
+    for occurrence in lines_to_try(number):
         workspace = Workspace(str(tmp_path_factory.mktemp("made")))
         slow = processes.start(open_close_and_suspend, workspace, occurrence)
         slow.receive()
@@ -470,7 +476,7 @@ def test_process_suspended_in_open_or_close_does_not_block_others(processes: Pro
     processes.run(prepare, workspace)
     number = processes.run(open_close_and_suspend, workspace, 0)
 
-    for occurrence in range(1, number + 1, number // LINES_TRIED):
+    for occurrence in lines_to_try(number):
         slow = processes.start(open_close_and_suspend, workspace, occurrence)
         slow.receive()
         slow.wait_until_stopped()
