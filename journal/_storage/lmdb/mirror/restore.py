@@ -1,0 +1,120 @@
+"""Verifies a mirror, and rebuilds a journal from it."""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Iterator
+from functools import partial
+from typing import BinaryIO
+
+import lmdb
+
+from journal import _store
+from journal._storage.lmdb import backup, owners, paths
+from journal._storage.lmdb.environment import open_private
+from journal._storage.lmdb.mirror import control, setting, writer
+from journal._storage.lmdb.mirror.format import Changes, Frame, Mark, MirrorFiles, corrupt, is_stopped
+from journal._storage.lmdb.reader import Snapshot
+from journal.errors import CorruptRecordError, JournalBusyError
+from journal.values import Finding
+
+
+def verify(directory: str) -> Iterator[Finding]:
+    """Check every frame that a restore needs."""
+    try:
+        with MirrorFiles(directory) as mirror:
+            older, last = mirror.read_headers()
+            torn = _describe_torn_frame(mirror, last)
+            for frame in _replay(mirror, older, last):
+                frame.changes()
+    except CorruptRecordError as error:
+        yield Finding("file", None, f"{error.reason}; {error.advice}")
+    else:
+        if torn:
+            yield Finding("file", None, torn)
+
+
+def restore(directory: str, path: str, at: int, *, lossless: bool) -> int:
+    """Create a journal from a mirror, and return its head.
+
+    If `lossless`, the new journal takes the mirror over. Otherwise it is an ordinary copy that is marked as restored
+    at the time `at`, and the mirror is only read.
+    """
+    paths.check_filesystem(path)
+    with MirrorFiles(directory, writable=lossless) as mirror:
+        if lossless:
+            control.check_paths(path, directory)
+            mirror.lock(path)
+            if is_stopped(directory):
+                problem = f"the mirror {directory!r} was stopped, so the journal may have later writes"
+                raise ValueError(
+                    f"{problem}; restore it as a backup, with {setting.command('restore', directory, path)}"
+                )
+        older, last = mirror.read_headers()
+        if torn := _describe_torn_frame(mirror, last):
+            warnings.warn(torn, RuntimeWarning, stacklevel=3)
+        fill = partial(_fill, _replay(mirror, older, last))
+        finish = partial(_take_over, mirror, last, path) if lossless else partial(backup.mark_copy, at=at)
+        return backup.make_copy(directory, path, fill, finish, size=0)
+
+
+def _describe_torn_frame(mirror: MirrorFiles, last: Mark) -> str | None:
+    if not last.number or mirror.read_frame(last):
+        return None
+    return (
+        f"the mirror's last commit, from {last.time}, is incomplete, and a restore leaves it out; after a power cut "
+        "that is harmless, because it was not acknowledged; otherwise check the work of that moment"
+    )
+
+
+def _replay(mirror: MirrorFiles, older: Mark, last: Mark) -> Iterator[Frame]:
+    """Act like `MirrorFiles.replay`, but do not take the work of a running service for corruption."""
+    try:
+        yield from mirror.replay(older, last)
+    except CorruptRecordError:
+        older_now, last_now = mirror.read_headers()
+        may_be_reused = older_now != older or last_now.has_base != last.has_base
+        if may_be_reused:
+            raise JournalBusyError(mirror.directory, None, "the mirror has switched files meanwhile", "retry") from None
+        raise
+
+
+def _fill(frames: Iterator[Frame], file: BinaryIO) -> None:
+    with open_private(file.name) as copy:
+        try:
+            for changes, mark in _merge(frames):
+                copy.write(setting.redo, changes, mark)
+        except lmdb.BadValsizeError as error:
+            raise corrupt("a key is invalid") from error
+
+
+def _merge(frames: Iterator[Frame]) -> Iterator[tuple[Changes, Mark]]:
+    """Yield the changes of as many frames as should share a transaction, with the mark of the last one."""
+    changes: Changes = {}
+    size = 0
+    for frame in frames:
+        changes.update(frame.changes())
+        size += len(frame.body)
+        if size >= _store.PAGE_BYTES_MAX:
+            yield changes, frame.mark
+            changes, size = {}, 0
+    if size:
+        yield changes, frame.mark
+
+
+def _take_over(mirror: MirrorFiles, last: Mark, path: str, snapshot: Snapshot) -> None:
+    """Make a verified copy the mirror's journal. If the copy is then lost, the restore can be repeated."""
+    row = setting.read(snapshot)
+    if row is None:
+        raise corrupt("the setting is missing")
+    row = setting.relocate(row, journal=path, directory=mirror.directory)
+    if mirror.read_headers()[-1] != last:  # A file system can be mounted without locks between hosts.
+        raise JournalBusyError(path, None, "its mirror is being written to", "stop the service, then retry")
+    own = setting.read_mark(snapshot)
+    if last.file != own.file:  # Withdraw a torn frame that the next one would not replace.
+        mirror.write_header(last.file, own)
+    snapshot.changes = {}
+    owners.forget_all(snapshot)
+    # The new timeline keeps the original from writing if it comes back.
+    writer.take_over(snapshot, mirror, row, own._replace(timeline=os.urandom(8)))

@@ -1,0 +1,113 @@
+"""The journal's two rows about its mirror: the *setting*, and the mark of the last frame that it has committed.
+
+While these rows exist, the journal's header has `MIRROR_LEVEL`. That keeps out the releases that would write without
+the mirror, and keeps a corrupt key from turning the mirror off.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._format.records import MIRROR_LEVEL, MirrorRow
+from journal._storage.lmdb import paths
+from journal._storage.lmdb.format import CONTENT, HEADER_KEY, decode_header, is_valid
+from journal._storage.lmdb.mirror.format import FILE_NAMES, Changes, Mark
+from journal._storage.lmdb.reader import Snapshot
+from journal.errors import CorruptRecordError, JournalUnavailableError
+
+_MARK_KEY: Final = _store.MIRROR_KEY + b"-mark"
+_NO_POSITION: Final = _store.pack_u64(0)
+
+
+def read(snapshot: Snapshot) -> MirrorRow | None:
+    """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
+    if snapshot.txn.get(_store.MIRROR_KEY) is None and decode_header("", snapshot.header()).level < MIRROR_LEVEL:
+        return None
+    row = _store.Row(_store.MIRROR_KEY, 0, value=_read_content(snapshot, _store.MIRROR_KEY))
+    return _store.decode_row(row, MirrorRow)
+
+
+def read_mark(snapshot: Snapshot) -> Mark:
+    """Return the mark of the last frame that the journal has committed."""
+    return Mark.unpack(_read_content(snapshot, _MARK_KEY))
+
+
+def _read_content(snapshot: Snapshot, key: bytes) -> bytes:
+    value: bytes = snapshot.txn.get(key, b"")
+    if not is_valid(key, value):
+        advice = "move the journal aside, and restore it from its mirror or a backup"
+        raise CorruptRecordError(None, "the journal's row about its mirror is invalid", advice=advice)
+    return value[CONTENT]
+
+
+def save(snapshot: Snapshot, row: MirrorRow) -> None:
+    """Store the setting."""
+    snapshot.put(_store.MIRROR_KEY, _NO_POSITION + _store.encode(row))
+
+
+def save_mark(snapshot: Snapshot, mark: Mark) -> None:
+    """Store the mark of this transaction's frame. The frame cannot contain this row, which has its checksum."""
+    snapshot.put(_MARK_KEY, _NO_POSITION + mark.pack())
+
+
+def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
+    """Apply the changes of one or more frames, the last of which has `mark`."""
+    rows = []
+    for key in sorted(changes):
+        if value := changes[key]:
+            rows.append((key, value))
+        else:
+            snapshot.delete(key)
+    snapshot.put_rows(rows)
+    save_mark(snapshot, mark)
+
+
+def forget(snapshot: Snapshot) -> None:
+    """Delete both rows, if they exist, and let earlier releases open the journal again."""
+    snapshot.delete(_store.MIRROR_KEY)
+    snapshot.delete(_MARK_KEY)
+    set_level(snapshot, 0)
+
+
+def set_level(snapshot: Snapshot, level: int) -> None:
+    """Change the level in the journal's header."""
+    header = decode_header("", snapshot.header())
+    if header.level != level:
+        snapshot.put(HEADER_KEY, _store.encode(replace(header, level=level)))
+
+
+def relocate(row: MirrorRow, *, journal: str, directory: str) -> MirrorRow:
+    """Return the setting with new paths. Refuse while an old path has its files, because the new one is then a copy."""
+    for old, new, name in (row.journal, journal, paths.DATA_FILE), (row.directory, directory, FILE_NAMES[0]):
+        if not is_same_path(old, new) and os.path.exists(os.path.join(old, name)):
+            advice = f"only if {new!r} is to replace it permanently, rename or unmount it, then retry"
+            raise JournalUnavailableError(journal, f"the original {old!r} still exists", advice=advice)
+    return replace(row, directory=os.path.realpath(directory), journal=os.path.realpath(journal))
+
+
+def is_same_path(one: str, other: str) -> bool:
+    """Return whether two paths lead to the same directory, which need not exist."""
+    return os.path.realpath(one) == os.path.realpath(other)
+
+
+def command(*words: str) -> str:
+    """Return a `journal store` command for a message."""
+    return f"`journal store {shlex.join(words)}`"
+
+
+def copy_advice(journal: str) -> str:
+    """Return the advice for a journal that cannot use its mirror because it may not be the original."""
+    return f"if this journal is a copy or comes from a snapshot, run {command('restore', '--mark', journal)}"
+
+
+def restore_advice(directory: str, journal: str, last: Mark) -> str:
+    """Return how to restore from a mirror. Only the operator can know whether it is up to date."""
+    return (
+        f"run {command('restore', directory, journal)}, "
+        f"and add --lossless only if the service wrote nothing after {last.time}"
+    )
