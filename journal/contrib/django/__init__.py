@@ -39,7 +39,7 @@ def get_app() -> App:
     """Return the Django project's `App`, on which you declare handlers and effects.
 
     Configure it in your settings, as in `JOURNAL = {"LOCATION": "shop.journal"}`. The optional key `OPTIONS` is a dict
-    of arguments for `App`. The optional key `OUTBOX` is described under `submit`.
+    of arguments for `App`, such as `mirror`. The optional key `OUTBOX` is described under `submit`.
 
     Under `manage.py test` and pytest-django, the app instead uses a journal in memory that is emptied after each test,
     and runs one job at a time. `App.override` takes precedence over that.

@@ -123,7 +123,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("runner", RUNNERS)
 def test_tests_on_sqlite_do_not_open_the_real_journal(runner: str) -> None:
-    configure({"LOCATION": "shop.journal", "OPTIONS": {"create": False}})
+    configure({"LOCATION": "shop.journal", "OPTIONS": {"create": False, "mirror": "shop.mirror"}})
     django_project.write({"shop/jobs.py": JOBS + "app.journal  # a use during startup"})
     run(sys.executable, *RUNNERS[runner])
     assert not Path("shop.journal").exists()
@@ -137,7 +137,10 @@ def test_tests_on_postgres_do_not_open_the_real_journal(runner: str, postgres_se
 
 
 def test_open_app_leaves_the_real_journal_only_while_tests_run() -> None:
+    configure({"LOCATION": "shop.journal", "OPTIONS": {"mirror": "shop.mirror"}})
+    Path("shop.mirror").mkdir()
     run(sys.executable, "-c", OWN_RUNNER)
+    assert any(b"after the tests" in file.read_bytes() for file in Path("shop.mirror").iterdir())
     with journal.open("shop.journal") as real:
         assert [entry.fields["op_id"] for entry in real.log() if entry.kind == "operation"] == ["after the tests"]
 
