@@ -22,6 +22,7 @@ from tests.support.held_jobs import HeldJobs
 from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY, Mailer
 from tests.support.postgres import connect
+from tests.support.volumes import Volume
 
 # These functions are untyped.
 in_openmetrics: Any = exposition.generate_latest
@@ -71,6 +72,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "effects_to_check": 0,
         "jobs_overdue": 0,
         "known_duplicates": 0,
+        "mirror_problem": 0,
         "oldest_call_age_seconds": 0,
     }
 
@@ -273,3 +275,16 @@ def test_held_jobs_are_not_counted_as_jobs_to_retry(tmp_path: Path) -> None:
         found = scrape(registry, tmp_path / "copy")
 
     assert (found["jobs_held"], found["jobs_to_retry"]) == (3, 0)
+
+
+def test_metrics_show_a_missing_mirror_until_it_returns(tmp_path: Path) -> None:
+    mirror, registry = Volume(tmp_path / "mirror"), CollectorRegistry()
+    with journal.open(tmp_path / "one", mirror=mirror.path) as j:
+        registry.register(JournalCollector(j))
+        mirror.unmount()
+        during = scrape(registry, tmp_path / "one")
+        mirror.mount()
+        after = scrape(registry, tmp_path / "one")
+
+    assert (during["up"], during["mirror_problem"], during["needs_operator"]) == (1, 1, 1)
+    assert (after["up"], after["mirror_problem"], after["needs_operator"]) == (1, 0, 0)

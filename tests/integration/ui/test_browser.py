@@ -28,6 +28,7 @@ from tests.support.cli import json_logger, run
 from tests.support.incident import Outage
 from tests.support.receipts import Receipts
 from tests.support.shop import Shop
+from tests.support.volumes import Volume
 
 pytestmark = pytest.mark.needs("chromium")
 
@@ -402,3 +403,26 @@ def test_job_with_three_failed_attempts_fits_the_screen_and_shows_its_error_once
             row.click()
         text = page.locator("main").inner_text()
         assert (text.count("503 Service Unavailable"), "Attempt 3 failed" in text) == (1, True)
+
+
+def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page, app: App, tmp_path: Path) -> None:
+    mirror = Volume(tmp_path / "mirror")
+    notice = page.locator(".notice", has_text="The mirror needs attention")
+    with app.override(tmp_path / "journal", mirror=mirror.path), mounted(app, allow_writes=True) as client:
+        page.goto(str(client.base_url))
+        expect(notice).to_have_count(0)
+
+        mirror.unmount()
+        page.reload()
+        expect(notice).to_contain_text(str(mirror.path))
+        assert {client.get(path).status_code for path in PAGES} == {200}
+        page.goto(f"{client.base_url}pause?kind=effect&name=mail")
+        page.get_by_label("Reason").fill("maintenance")
+        page.get_by_role("button", name="Pause", exact=True).click()
+        expect(page.get_by_role("alert")).to_contain_text(str(mirror.path))
+
+        mirror.mount()
+        page.get_by_role("button", name="Pause", exact=True).click()
+        expect(page.get_by_role("status")).to_contain_text("Paused")
+        page.goto(str(client.base_url))
+        expect(notice).to_have_count(0)
