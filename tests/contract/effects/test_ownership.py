@@ -507,7 +507,7 @@ def test_writer_lock_timeout_after_run_raises_outcome_unrecorded(
 
     assert (caught.value.key, caught.value.reason) == ("k", "outcome-unrecorded")
     assert isinstance(caught.value.__cause__, JournalBusyError)
-    assert outcome == Accepted("m-1", "reconcile")
+    assert outcome == Accepted("m-1", "run")
     assert called.count == 0
 
 

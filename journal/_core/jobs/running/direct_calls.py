@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from journal import errors
 from journal._core.effects.calls import EffectCall
+from journal._core.effects.endings import TEMPORARY_ERRORS
 from journal._core.effects.ledger import is_open, needs_operator, read_effect, record_of
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.changes import resuming
@@ -228,6 +229,9 @@ class BackgroundLookup(AppCall):
             return {"due_at": retry_at}
         if getattr(error, "reason", None) == "restored":  # A failover has come since `due_lookups` chose this call.
             return {"due_at": now}
+        is_unrecorded = getattr(error, "reason", None) == "outcome-unrecorded"
+        if is_unrecorded and isinstance(error.__cause__, TEMPORARY_ERRORS):
+            raise error.__cause__  # The lookup has not failed, so it stays due and is not counted.
         failed = self.record.failed_lookups + 1
         delay = retry.delay(failed, self.app.random())
         if self.failure is not None and isinstance(self.failure.error, errors.RetryAfter):
