@@ -64,7 +64,7 @@ def worker(
     ):
         session = app._opener.current()  # noqa: SLF001 - `app.journal` would wait for the database
         location = session and session.journal.path
-        where = f"in {location}" if location else "once the database can be reached"
+        where = f"in {location}" if location else "once the journal is available"
         print_report(
             f"running the jobs of {target} {where}; press Ctrl+C to stop",
             as_json,

@@ -6,17 +6,20 @@ import pathlib
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
 
 import journal
 from journal import Accepted, current_attempt
-from journal.errors import JournalFullError
+from journal.admin import Admin
+from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import lmdb_of
 from tests.faults.powerloss.commands import WALLETS, pay
 from tests.support.lines import append_line, read_lines
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 PROCESSES = 4
 SMALL, LARGE = "size=2m", "size=8m"
@@ -290,3 +293,74 @@ def test_backup_on_a_full_disk_opens_once_there_is_space(processes: Processes, d
 
 def verify(path: pathlib.Path) -> list[journal.values.Finding]:
     return list(journal.verify(path))
+
+
+def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
+    mount("-o", f"remount,{LARGE}", str(disk))
+    sends = [BlockingStub("m" * 1000) for _ in range(32)]
+    with journal.open(outside / "journal", mirror=disk) as j:
+        calls = [BackgroundCall(partial(j.effect, ("mail", index), run=send)) for index, send in enumerate(sends)]
+        for send in sends:
+            send.wait_until_entered()
+        fill_mirror(j, disk)
+        for send, call in zip(sends, calls, strict=True):  # Separate commits need the most space.
+            send.open()
+            assert call.result() == Accepted("m" * 1000, "run")
+        assert Admin(j).status().mirror_problem
+
+        (disk / "ballast").unlink()
+        j.append("orders", {}, op_id="after")
+
+
+def test_worker_continues_when_a_full_mirror_has_room_again(disk: pathlib.Path, outside: pathlib.Path) -> None:
+    mount("-o", f"remount,{LARGE}", str(disk))
+    sends = [BlockingStub("sent") for _ in range(40)]
+    app = journal.App(outside / "journal", mirror=disk, concurrency=32)
+
+    @app.effect(retry=journal.Retry(attempts=1))
+    def mail(order: int) -> Any:
+        return sends[order]()
+
+    @app.handler(retry=journal.Retry(attempts=1))
+    def fulfil(order: int) -> Any:
+        return mail(order)
+
+    with contextlib.closing(app), app.worker():
+        jobs = fulfil.submit_all([(str(order), order) for order in range(40)])
+        wait_until(lambda: sum(send.count for send in sends) == 32)
+        fill_mirror(app.journal, disk)
+        for send in sends:
+            send.open()
+        wait_until(lambda: [record.phase for record in app.journal.effects()] == ["accepted"] * 32)
+
+        (disk / "ballast").unlink()
+        assert [job.result(TIMEOUT_SECONDS) for job in jobs] == ["sent"] * 40
+    assert [send.count for send in sends] == [1] * 40
+
+
+def test_worker_waits_for_a_read_only_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
+    mount("-o", f"remount,{LARGE}", str(disk))
+    app = journal.App(outside / "journal", mirror=disk)
+
+    @app.handler
+    def double(number: int) -> int:
+        return 2 * number
+
+    job = double.submit(2, id="1")
+    app.close()
+    mount("-o", "remount,ro", str(disk))
+
+    with contextlib.closing(app), app.worker():
+        with pytest.raises(JournalUnavailableError):
+            double.submit(3, id="2")
+        mount("-o", "remount,rw", str(disk))
+        assert job.result(TIMEOUT_SECONDS) == 4
+
+
+def fill_mirror(j: journal.Journal, disk: pathlib.Path) -> None:
+    """Take the disk's free space, and then the space that the mirror's files have left for new work."""
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free))
+    for size in (50_000, 2_000, 1):
+        with pytest.raises(JournalFullError):
+            for number in range(1_000):
+                j.append("filler", "x" * size, op_id=f"{size}-{number}")

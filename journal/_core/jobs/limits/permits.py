@@ -201,6 +201,7 @@ class Permit:
                 receipt = yield decision
         except BaseException as error:
             app.ctx.postponed[id(decision)] = decision
+            app.ctx.on_postponed()
             if not isinstance(error, JournalError):
                 raise
         else:
