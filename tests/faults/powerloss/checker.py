@@ -36,6 +36,7 @@ class Expectations:
     def __init__(self) -> None:
         self.is_open = False
         self.operations: dict[str, tuple[int, int]] = {}
+        self.refused: set[str] = set()
         self.proofs: dict[str, str] = {}
         self.steps: set[str] = set()
         self.cursor = 0
@@ -49,6 +50,8 @@ class Expectations:
                 self.is_open = True
             case ["appended", str(op_id), int(sequence), int(position)]:
                 self.operations[op_id] = sequence, position
+            case ["refused", str(op_id)]:
+                self.refused.add(op_id)
             case ["called", list(key)]:
                 name = json.dumps(key)
                 self.requests[name] += 1
@@ -118,6 +121,11 @@ class Checker:
         return self._known[digest]
 
 
+def missing_writes(rows: dict[bytes, bytes], expectations: Expectations) -> Iterator[str]:
+    """Yield a violation for each write or intent that a journal's rows lack."""
+    return _missing(expectations, _contents(b"", rows))
+
+
 def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
     contents = Contents(digest, {}, {}, {}, set(), 0, Counter())
     for key, value in rows.items():
@@ -150,6 +158,8 @@ def _missing(expectations: Expectations, contents: Contents) -> Iterator[str]:
     for op_id, location in expectations.operations.items():
         if contents.operations.get(op_id) != location:
             yield f"operation {op_id!r} was acknowledged at {location} and is at {contents.operations.get(op_id)}"
+    for op_id in expectations.refused & contents.operations.keys():
+        yield f"operation {op_id!r} was refused and is stored"
     for name, count in contents.transfers.items():
         if count != len(ACCOUNTS):
             yield f"transfer {name!r} has {count} of its {len(ACCOUNTS)} operations"

@@ -152,13 +152,11 @@ def _combinations(backlog: list[tuple[_File, _Pending]], rng: random.Random) -> 
         for _ in range(RANDOM_SUBSETS):
             share = rng.random()
             yield {pending: -1 for pending in changes if rng.random() < share}
-    torn = [
-        pending for pending in changes if isinstance(pending.change, Write) and len(pending.change.data) > SECTOR_BYTES
-    ]
+    torn = [pending for pending in changes if isinstance(pending.change, Write) and len(_sectors(pending.change)) > 1]
     for _ in range(TORN_WRITES if torn else 0):
         pending = rng.choice(torn)
         assert isinstance(pending.change, Write)
-        sectors = -(-len(pending.change.data) // SECTOR_BYTES)
+        sectors = len(_sectors(pending.change))
         others = {other: -1 for other in changes if other is not pending and rng.random() < rng.random()}
         yield others | {pending: rng.getrandbits(sectors)}
 
@@ -171,12 +169,17 @@ def _content(file: _File, masks: SectorMasks) -> bytes:
             if mask:
                 _apply(content, pending.change)
             continue
-        data = pending.change.data
-        for index in range(-(-len(data) // SECTOR_BYTES)):
+        offset, data = pending.change.offset, pending.change.data
+        for index, sector in enumerate(_sectors(pending.change)):
             if mask >> index & 1:
-                start = index * SECTOR_BYTES
-                _put(content, pending.change.offset + start, data[start : start + SECTOR_BYTES])
+                start = max(sector, offset)
+                _put(content, start, data[start - offset : sector + SECTOR_BYTES - offset])
     return bytes(content)
+
+
+def _sectors(write: Write) -> range:
+    """Return the offset of each sector that a write touches."""
+    return range(write.offset - write.offset % SECTOR_BYTES, write.offset + len(write.data), SECTOR_BYTES)
 
 
 def _apply(content: bytearray, change: Write | Resize) -> None:
@@ -199,3 +202,6 @@ def _rename(names: dict[str, _File | None], name: DirectoryChange, file: _File |
         names.pop(name.source, None)
     if name.target:
         names[name.target] = file
+    if name.source and name.target:
+        for child in [path for path in names if path.startswith(f"{name.source}/")]:
+            names[child.replace(name.source, name.target, 1)] = names.pop(child)
