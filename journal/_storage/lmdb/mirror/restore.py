@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import BinaryIO
 
-import lmdb
-
 from journal import _store
 from journal._storage.lmdb import backup, owners, paths
 from journal._storage.lmdb.environment import open_private
@@ -82,11 +80,8 @@ def _replay(mirror: MirrorFiles, older: Mark, last: Mark) -> Iterator[Frame]:
 
 def _fill(frames: Iterator[Frame], file: BinaryIO) -> None:
     with open_private(file.name) as copy:
-        try:
-            for changes, mark in _merge(frames):
-                copy.write(setting.redo, changes, mark)
-        except lmdb.BadValsizeError as error:
-            raise corrupt("a key is invalid") from error
+        for changes, mark in _merge(frames):
+            copy.write(setting.redo, changes, mark)
 
 
 def _merge(frames: Iterator[Frame]) -> Iterator[tuple[Changes, Mark]]:

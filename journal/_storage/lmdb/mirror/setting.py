@@ -29,7 +29,10 @@ def read(snapshot: Snapshot) -> MirrorRow | None:
     if snapshot.txn.get(_store.MIRROR_KEY) is None and decode_header("", snapshot.header()).level < MIRROR_LEVEL:
         return None
     row = _store.Row(_store.MIRROR_KEY, 0, value=_read_content(snapshot, _store.MIRROR_KEY))
-    return _store.decode_row(row, MirrorRow)
+    setting = _store.decode_row(row, MirrorRow)
+    if "\0" in setting.directory or "\0" in setting.journal:
+        raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")
+    return setting
 
 
 def read_mark(snapshot: Snapshot) -> Mark:
