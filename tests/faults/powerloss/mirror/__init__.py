@@ -1,0 +1,1 @@
+"""Power loss and failed system calls for a journal with a mirror."""
