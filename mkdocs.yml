@@ -106,6 +106,7 @@ nav:
       - operate/monitor.md
       - operate/incidents.md
       - operate/back-up.md
+      - operate/mirror.md
       - operate/erase.md
   - Reference:
       - reference/guarantees.md

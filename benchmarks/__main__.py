@@ -25,6 +25,7 @@ SUITES = {
     "jobs": "jobs.suite",
     "order": "order",
     "forget": "forget",
+    "mirror": "mirror",
     "lock": "lock",
     "standby": "standby.suite",
     "flow": "jobs.flow",

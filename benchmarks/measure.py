@@ -144,5 +144,6 @@ def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str
 
 
 def hide_creation_warnings() -> None:
-    """Drop the warning `journal_created` in this process, because the benchmarks create many journals on purpose."""
-    logging.getLogger("journal").addFilter(lambda record: not record.getMessage().startswith("journal_created"))
+    """Drop the warnings about new journals and about mirrors on the same disk, which the benchmarks create."""
+    expected = ("journal_created", "mirror_ineffective")
+    logging.getLogger("journal").addFilter(lambda record: not record.getMessage().startswith(expected))
