@@ -111,13 +111,13 @@ def contents(directory: Path) -> dict[str, bytes]:
 def test_lossless_restore_keeps_events_and_effects_and_needs_no_confirmation() -> None:
     sell("book")
     with journal.open(SHOP) as j:  # The journal has the setting, so the option is not needed.
-        j.effect("charge", run=lambda: "first")
+        j.run_effect("charge", lambda: "first")
 
     lose_and_restore()
 
     with journal.open(SHOP, mirror=MIRROR) as j:
-        assert j.effect("charge", run=lambda: "second").proof == "first"
-        assert j.effect("mail", run=lambda: "sent").proof == "sent"
+        assert j.run_effect("charge", lambda: "second") == "first"
+        assert j.run_effect("mail", lambda: "sent") == "sent"
     sell("pen")
     lose_and_restore()
     assert orders() == ["book", "pen"]
@@ -300,7 +300,7 @@ def test_journal_from_an_old_backup_needs_a_new_mirror_which_then_protects_it() 
     sell("tuesday")
     shutil.rmtree(SHOP)
     succeed("store", "restore", "backup", SHOP)
-    succeed("store", "confirm-restored", SHOP, "--yes")
+    succeed("store", "confirm-restored", SHOP, "--reason", "back to Monday")
 
     refusal("needs an empty directory")
     unmount(MIRROR)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from journal import _store
-from journal._storage.lmdb import backup, owners, paths
+from journal._storage.lmdb import owners
 from journal._storage.lmdb.environment import open_private
 from journal._storage.lmdb.mirror import control, setting, writer
 from journal._storage.lmdb.mirror.format import Changes, Frame, Mark, MirrorFiles, corrupt, is_stopped
@@ -33,13 +34,16 @@ def verify(directory: str) -> Iterator[Finding]:
             yield Finding("file", None, torn)
 
 
-def restore(directory: str, path: str, at: int, *, lossless: bool) -> int:
-    """Create a journal from a mirror, and return its head.
+class Source(NamedTuple):
+    """The two steps of a restore. `fill` writes a data file, and `take_over` makes that the mirror's journal."""
 
-    If `lossless`, the new journal takes the mirror over. Otherwise it is an ordinary copy that is marked as restored
-    at the time `at`, and the mirror is only read.
-    """
-    paths.check_filesystem(path)
+    fill: Callable[[BinaryIO], None]
+    take_over: Callable[[Snapshot], None]
+
+
+@contextlib.contextmanager
+def open_source(directory: str, path: str, *, lossless: bool) -> Iterator[Source]:
+    """Open a mirror for a restore to `path`. Unless that is `lossless`, the mirror can only be read."""
     with MirrorFiles(directory, writable=lossless) as mirror:
         if lossless:
             control.check_paths(path, directory)
@@ -51,10 +55,9 @@ def restore(directory: str, path: str, at: int, *, lossless: bool) -> int:
                 )
         older, last = mirror.read_headers()
         if torn := _describe_torn_frame(mirror, last):
-            warnings.warn(torn, RuntimeWarning, stacklevel=3)
+            warnings.warn(torn, RuntimeWarning, stacklevel=5)  # the caller of `journal.restore`
         fill = partial(_fill, _replay(mirror, older, last))
-        finish = partial(_take_over, mirror, last, path) if lossless else partial(backup.mark_copy, at=at)
-        return backup.make_copy(directory, path, fill, finish, size=0)
+        yield Source(fill, partial(_take_over, mirror, last, path))
 
 
 def _describe_torn_frame(mirror: MirrorFiles, last: Mark) -> str | None:
