@@ -250,12 +250,12 @@ def test_recover_raises_during_an_outage_and_continues_afterwards(app: App, mirr
     assert (job.info().status, send.count) == ("completed", 1)
 
 
-def test_intent_that_the_mirror_cannot_withdraw_does_not_use_the_last_attempt(
-    app: App, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_intent_that_the_mirror_cannot_withdraw_does_not_use_the_last_attempt(app: App) -> None:
     """The disk fails while it flushes the intent, which it still has when it returns."""
     send = Stub("m-1")
     mail = app.effect(name="mail", retry=ONCE)(lambda _: send())
+
+    disk = pytest.MonkeyPatch()
 
     def fail_from_now_on(_: int) -> None:
         error = OSError(errno.EIO, "Input/output error")
@@ -264,8 +264,11 @@ def test_intent_that_the_mirror_cannot_withdraw_does_not_use_the_last_attempt(
 
     prepare = Stub(lambda: disk.setattr(files, "flush_data", fail_from_now_on), None)
     job = add_handler(app, "fulfil", lambda order: prepare() or mail(order), retry=ONCE).submit(1, id="1")
-    with monkeypatch.context() as disk, pytest.raises(JournalUnavailableError):
-        app.recover()
+    try:
+        with pytest.raises(JournalUnavailableError):
+            app.recover()
+    finally:
+        disk.undo()
     app.recover()
 
     (record,) = app.journal.effects()
