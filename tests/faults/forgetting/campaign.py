@@ -46,13 +46,13 @@ class Supervisor:
 
     def kill_until(self, kills: int) -> None:
         """Kill in rounds that each forget events, so that the kills cannot starve the service on a slow machine."""
-        while (earlier := self._evidence.counts())["kills"] < kills:
+        while (earlier := self._evidence.counters.read())["kills"] < kills:
             self._kill_round(min(kills, earlier["kills"] + ROUND_KILLS))
             self.wait_for_counts(["forgotten events"], earlier)
 
     def _kill_round(self, kills: int) -> None:
         """Aim half of the kills at crash points, because a random process is usually asleep."""
-        while self._evidence.counts()["kills"] < kills:
+        while self._evidence.counters.read()["kills"] < kills:
             if self._rng.choice([True, False]):
                 self._evidence.kill_marker(self._rng.choice(CRASH_POINTS)).touch()
             else:
@@ -64,7 +64,7 @@ class Supervisor:
     def wait_for_counts(self, names: Iterable[str], earlier: Counter[str]) -> None:
         """Let the processes work until each of the named counts has increased."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while missing := set(names) - set(self._evidence.counts() - earlier):
+        while missing := set(names) - set(self._evidence.counters.read() - earlier):
             assert time.monotonic() < deadline, f"stuck without any {sorted(missing)}"
             time.sleep(KILL_INTERVAL_SECONDS)
             self._replace_killed()
@@ -80,7 +80,7 @@ class Supervisor:
                 assert code == -signal.SIGKILL, f"the process for {role} has failed"
                 del self._roles[pid]
                 self._roles[self._start(role)] = role
-                self._evidence.count("kills")
+                self._evidence.counters.add("kills")
 
 
 def finish(j: Journal, evidence: Evidence, rng: random.Random) -> None:
@@ -92,7 +92,7 @@ def finish(j: Journal, evidence: Evidence, rng: random.Random) -> None:
         settled = j.recover(name, intents=partial(intents, name), max_sleep=TIMEOUT_SECONDS)
         assert settled.stopped is None, settled.stopped
     events = checks.known_events(evidence)
-    evidence.count("events", len(events))
+    evidence.counters.add("events", len(events))
     checks.check_nothing_repeated(evidence)
     checks.check_nothing_lost(evidence, events)
     checks.check_no_gaps(evidence, events)
@@ -135,10 +135,10 @@ def run(
             supervisor.kill_until(kills // 2)
             evidence.failover_marker.touch()
             fail_over()
-            before_failover = evidence.counts()
+            before_failover = evidence.counters.read()
         supervisor.kill_until(kills)
         supervisor.wait_for_counts(REQUIRED_COUNTS, before_failover)
 
     with open_journal(location) as j:
         finish(j, evidence, rng)
-    return dict(sorted(evidence.counts().items()))
+    return dict(sorted(evidence.counters.read().items()))

@@ -1,11 +1,11 @@
 """The files in which the processes record their work. The journal itself forgets it."""
 
 import uuid
-from collections import Counter
 from pathlib import Path
 from typing import NamedTuple, Self
 
 from journal import Committed
+from tests.support.counters import Counters
 from tests.support.lines import append_line, read_lines
 from tests.support.provider import FileProvider
 
@@ -36,6 +36,7 @@ class Evidence:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.provider: FileProvider = FileProvider(directory / "provider")
+        self.counters = Counters(directory)
         self.failover_marker = directory / "failover-started"
 
     def kill_marker(self, crash_point: str) -> Path:
@@ -55,11 +56,3 @@ class Evidence:
 
     def reads(self) -> list[Read]:
         return [Read(*line) for path in self._directory.glob("*.read") for line in read_lines(path)]
-
-    def count(self, name: str, amount: int = 1) -> None:
-        """Add to a counter. Its value is the size of a file, which can be read during a write."""
-        with (self._directory / f"{name}.count").open("ab") as file:
-            file.write(b"." * amount)
-
-    def counts(self) -> Counter[str]:
-        return Counter({path.stem: path.stat().st_size for path in self._directory.glob("*.count")})

@@ -107,7 +107,7 @@ class Service:
                 # The other cursor's open effects are no orphans.
                 j.recover(j.floor(ORDERS), stream=ORDERS, intents=intents, on_orphaned="ignore")
         except CompactedCursorError:
-            self._evidence.count("overtaken recoveries", len(stalled_at))
+            self._evidence.counters.add("overtaken recoveries", len(stalled_at))
 
     def read_slowly(self) -> None:
         """Read from the floor. Most reads stall at their first event, until a later one is forgotten."""
@@ -127,10 +127,10 @@ class Service:
         except CompactedCursorError:
             self._evidence.add_read(Read(stream, after, max([after, *positions]), positions))
             if positions and stream == ORDERS:  # A read of all streams may have met `compact` instead.
-                self._evidence.count("overtaken reads")
+                self._evidence.counters.add("overtaken reads")
         else:
             self._evidence.add_read(Read(stream, after, max([head, *positions]), positions))
-            self._evidence.count("complete reads")
+            self._evidence.counters.add("complete reads")
 
     def rewind(self) -> None:
         """Move a cursor back to the floor, and so before the events that are about to be forgotten."""
@@ -150,7 +150,7 @@ class Service:
                 j.save_cursor(name, floor)
             else:
                 Admin(j).move_cursor(name, floor, actor="operator", reason="replay", force=True)
-            self._evidence.count("rewinds")
+            self._evidence.counters.add("rewinds")
 
     def compact(self) -> None:
         """Check the states, and compact one account so that its events can be forgotten."""
@@ -160,7 +160,7 @@ class Service:
         for event in j.read(COMPACTED_ACCOUNT, after=j.floor(COMPACTED_ACCOUNT), before=j.floor(ORDERS)):
             with contextlib.suppress(InvalidCompactionError):
                 j.compact(COMPACTED_ACCOUNT, event.position)
-                self._evidence.count("compactions")
+                self._evidence.counters.add("compactions")
 
     def forget(self) -> None:
         self._crash_point("forget")
@@ -170,7 +170,7 @@ class Service:
         result = self._journal.forget_events(
             prefix, older_than=PERIOD, with_streams=prefix == ORDER_PREFIX, past_refusals=past_refusals
         )
-        self._evidence.count("forgotten events", result.events)
+        self._evidence.counters.add("forgotten events", result.events)
 
     def intents(self, cursor: str, event: Committed) -> list[Intent]:
         return [
@@ -188,14 +188,14 @@ class Service:
             self._crash_point("request")
         if action == "charge" and event.is_refused:
             self._evidence.provider.deliver(("decline", *event))
-            self._evidence.count("refusals")
+            self._evidence.counters.add("refusals")
             raise DeclinedError("insufficient funds")
         proof = self._evidence.provider.deliver((action, *event))
         time.sleep(REQUEST_SECONDS)
         return proof
 
     def _look_up(self, action: str, event: Event) -> int | None:
-        self._evidence.count("lookups")
+        self._evidence.counters.add("lookups")
         return self._evidence.provider.look_up((action, *event))
 
     def _crash_point(self, name: str) -> None:
