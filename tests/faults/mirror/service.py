@@ -1,0 +1,136 @@
+"""A process that stores its share of the webhooks, reads those of the others, and runs their effects."""
+
+import contextlib
+import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import journal
+from journal import App, Committed, Intent, Journal, Reducer, Retry
+from journal.errors import JournalError
+from tests.faults.mirror import crash_points, probes
+from tests.faults.mirror.site import Site
+from tests.faults.webhooks.service import Webhook, requests_of
+from tests.support.stubs import RecordingLogger
+
+STREAM = "webhooks"
+PROCESSES = 3
+POLL_SECONDS = 0.01
+GRACE_SECONDS = 0.02
+BACKLOG_MAX = 30  # The effects would otherwise fall ever further behind the appends.
+RETRY = Retry(attempts=1000, initial=POLL_SECONDS, maximum=POLL_SECONDS)
+
+# A mirror switches files only if rows are overwritten or deleted, as these snapshots are.
+LATEST_WEBHOOKS = Reducer(list, lambda latest, webhook: [*latest[-5:], webhook], list[Any], snapshot_every=1)
+
+
+def options_of(site: Site) -> dict[str, Any]:
+    return {"mirror": site.mirror, "state": LATEST_WEBHOOKS, "grace": GRACE_SECONDS, "logger": RecordingLogger()}
+
+
+def send(site: Site, request: str) -> int:
+    crash_points.reach(site.directory, "before-request")
+    proof = site.provider.deliver(request)
+    crash_points.reach(site.directory, "after-request")
+    return proof
+
+
+def look_up(site: Site, request: str) -> int | None:
+    site.counters.add("lookups")
+    return site.provider.look_up(request)
+
+
+def append(site: Site, j: Journal, webhook: Webhook) -> None:
+    result = j.append(STREAM, webhook, op_id=webhook["delivery"])
+    if isinstance(result, Committed):
+        site.add_seen(result)
+
+
+def store_webhooks(
+    site: Site, j: Journal, slot: int, store: Callable[[Webhook], None], catch_up: Callable[[], None]
+) -> None:
+    """Store webhooks until the campaign ends. Like a real sender, never repeat one that was acknowledged."""
+    counter = f"acknowledged by {slot}"
+    while True:
+        store(site.webhook(slot + PROCESSES * site.counters.get(counter)))
+        site.counters.add(counter)
+        crash_points.reach(site.directory, "after-acknowledgement")
+        j.load(STREAM)
+        catch_up()
+        for event in j.read(STREAM, backwards=True, limit=PROCESSES):
+            site.add_seen(event)
+        if site.end_marker.exists():
+            return
+
+
+def serve_with_recover(site: Site, slot: int) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        site.add_seen(event)
+        return [
+            Intent(request, run=partial(send, site, request), reconcile=partial(look_up, site, request))
+            for request in requests_of(event.data)
+        ]
+
+    def settle() -> None:
+        while j.recover("requests", intents=intents, start="beginning").stopped:
+            time.sleep(POLL_SECONDS)
+
+    with journal.open(site.journal, **options_of(site)) as j:
+        store_webhooks(site, j, slot, partial(append, site, j), settle)
+
+
+def serve_with_app(site: Site, slot: int) -> None:
+    app = App(site.journal, **options_of(site))
+
+    @app.effect(retry=RETRY)
+    def call_provider(request: str) -> int:
+        return send(site, request)
+
+    @call_provider.reconcile
+    def find_request(request: str) -> int | None:
+        return look_up(site, request)
+
+    @app.handler(retry=RETRY)
+    def handle(webhook: Webhook) -> None:
+        for request in requests_of(webhook):
+            call_provider(request)
+
+    def store(webhook: Webhook) -> None:
+        append(site, app.journal, webhook)
+        handle.submit(webhook, id=webhook["delivery"])
+
+    def wait_for_backlog() -> None:
+        *_, earlier = app.journal.read(STREAM, backwards=True, limit=BACKLOG_MAX)
+        while not site.provider.requests(requests_of(earlier.data)[-1]):
+            time.sleep(POLL_SECONDS)
+
+    with contextlib.closing(app):
+        with app.worker():
+            store_webhooks(site, app.journal, slot, store, wait_for_backlog)
+        app.recover()
+
+
+SERVICES = {"recover": serve_with_recover, "app": serve_with_app}
+
+
+def preload() -> None:
+    """Import the modules that the first `open` needs, which would otherwise take most of each process's life."""
+    with tempfile.TemporaryDirectory() as directory:
+        journal.open(directory, state=LATEST_WEBHOOKS, logger=RecordingLogger()).close()
+
+
+def main(directory: str, service: str, slot: int, bug: str | None) -> None:
+    site = Site(Path(directory))
+    probes.install(site, bug)
+    try:
+        SERVICES[service](site, slot)
+    except (JournalError, FileNotFoundError):
+        if site.journal.exists():
+            raise
+
+
+if __name__ == "<run_path>":  # in the parent that `Forks` starts
+    preload()
