@@ -84,6 +84,7 @@ def long_reply_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="Run all tests, including the slow and the nightly ones.")
+    parser.addoption("--mirror", action="store_true", help="Force a mirror on in all contract tests on LMDB.")
 
 
 def pytest_configure() -> None:

@@ -9,8 +9,10 @@ import pytest
 
 import journal
 from journal import Journal
+from journal._support import system
 from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
+from tests.support.forced_mirror import force_mirrors
 from tests.support.peer import Peer
 from tests.support.provider import FileProvider
 from tests.support.stubs import Clock
@@ -86,6 +88,14 @@ ASYNC_DIFFERS_ON_POSTGRES = (
     "test_open.py",
 )
 
+ASYNC_HAS_MIRROR = (
+    # Between them, these append, replace, rewrite and delete every kind of row. `--mirror` adds all other tests.
+    "app/test_jobs.py",
+    "effects/test_step.py",
+    "log/test_tags.py",
+    "maintenance/",
+)
+
 
 class Facade(Protocol):
     """Opens journals whose methods have the synchronous signatures."""
@@ -147,10 +157,15 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.slow(nightly=True))
 
 
+def is_async_variant(item: pytest.Item) -> bool:
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    return "async" in (parameters.get("facade"), parameters.get("deploy"))
+
+
 def repeats_other_variants(item: pytest.Item) -> bool:
     """Return whether the other variants of this case run all the code that it is about."""
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    is_async = "async" in (parameters.get("facade"), parameters.get("deploy"))
+    is_async = is_async_variant(item)
     is_on_postgres = parameters.get("path") == "postgres"
     file = item.nodeid.removeprefix("tests/contract/")
     if is_on_postgres and item.get_closest_marker("invalid_input"):
@@ -160,6 +175,25 @@ def repeats_other_variants(item: pytest.Item) -> bool:
     if is_async:
         return file.startswith(SAME_IN_BOTH_APIS)
     return is_on_postgres and file.startswith(SAME_ON_BOTH_STORES)
+
+
+@pytest.fixture(autouse=True)
+def forced_mirror(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Check that no write bypasses the mirror. The other variants test a journal without one."""
+    if gets_mirror(request.node):
+        with force_mirrors(tmp_path_factory.getbasetemp()):
+            yield
+    else:
+        yield
+
+
+def gets_mirror(item: pytest.Item) -> bool:
+    if not system.SEES_SHARED_LOCKS or item.get_closest_marker("postgres") or item.get_closest_marker("no_mirror"):
+        return False
+    file = item.nodeid.removeprefix("tests/contract/")
+    if "mirror" in file:
+        return False  # The test starts and damages its own mirrors.
+    return item.config.option.mirror or (is_async_variant(item) and file.startswith(ASYNC_HAS_MIRROR))
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from tests.support.peer import Peer
 from tests.support.platforms import changes_open_files
 from tests.support.stubs import Boom, Stub, unused
 
-pytestmark = pytest.mark.lmdb
+pytestmark = [pytest.mark.lmdb, pytest.mark.no_mirror(reason="they damage the data file")]
 
 Open = Callable[..., Journal]
 

@@ -621,6 +621,7 @@ def test_record_from_a_wrong_clock_does_not_stop_the_deletion_of_later_ones(shop
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_job_is_reported_and_kept(shop: Shop, path: Path) -> None:
     job, *_ = submit(shop.handler(shop.charge), "corrupt", "b", "c")
     shop.recover()

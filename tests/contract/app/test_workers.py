@@ -109,6 +109,7 @@ def test_hook_that_suppresses_an_interrupt_does_not_complete_the_job(deploy: Dep
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_handler_keeps_its_backlog_after_its_corrupt_row_is_dropped(deploy: Deploy, path: Path) -> None:
     service = deploy()
     service.calling(service.effect(Stub())).submit(1, id="a")

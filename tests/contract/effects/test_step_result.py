@@ -70,6 +70,7 @@ def test_erased_result_raises() -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_result_raises_with_its_key(open_journal: Callable[..., Journal], path: Path) -> None:
     with open_journal() as j:
         j.step("quote", lambda: "a long result")

@@ -250,6 +250,7 @@ def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: 
     open_journal(events=Deposited | dataclass("Closed", reason=str))
 
 
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_damaged_event_ends_the_search_but_not_the_other_checks(tmp_path: Path) -> None:
     store(partial(journal.open, tmp_path), Noted(cents=5, note="for the rent"))
     store(partial(journal.open, tmp_path), Noted(cents=7))

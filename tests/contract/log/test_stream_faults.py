@@ -82,6 +82,7 @@ def clear_state_cache(j: Journal) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     put(j, 4, stream="t")
     j.reset("t")
@@ -96,6 +97,7 @@ def test_corrupt_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_floor_is_reported(j: Journal, corrupt: Corrupt) -> None:
     j.compact("s", 1)
     j = corrupt(FLOORS)
@@ -106,6 +108,7 @@ def test_corrupt_floor_is_reported(j: Journal, corrupt: Corrupt) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_streams_raises_if_a_name_is_corrupt(corrupt: Corrupt) -> None:
     j = corrupt(STREAMS, suffix=b"x")
 
@@ -114,6 +117,7 @@ def test_streams_raises_if_a_name_is_corrupt(corrupt: Corrupt) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_operation_of_earlier_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     j.reset("s")
     put(j, 4)
@@ -143,6 +147,7 @@ def test_load_raises_if_stream_index_is_ahead_of_log(j: Journal) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_effects_are_not_pruned(j: Journal, corrupt: Corrupt) -> None:
     for key in ("bad intent", "bad proof", "valid"):
         accept(j, key)
@@ -158,6 +163,7 @@ def test_corrupt_effects_are_not_pruned(j: Journal, corrupt: Corrupt) -> None:
 
 @pytest.mark.lmdb
 @pytest.mark.parametrize("key, error", [("charge", CorruptRecordError), (("s", 1, "2", "x"), InvalidCompactionError)])
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_open_effect_blocks_compaction(j: Journal, corrupt: Corrupt, key: Any, error: Any) -> None:
     leave_open(j, key)
     leave_open(j, ("t", 1, "2", "x"))
@@ -190,6 +196,7 @@ def test_pending_deletion_never_passes_the_floor(j: Journal) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_pending_deletion_in_corrupt_stream_stops_compaction(j: Journal, corrupt: Corrupt) -> None:
     put(j, 4, stream="t")
     put(j, 5, stream="u")
