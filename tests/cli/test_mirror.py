@@ -253,8 +253,8 @@ def test_copy_of_the_journal_never_changes_the_mirror() -> None:
 
     refusal("its mirror belongs to", path=staging)
     assert "still exists" in fail("store", "start-mirror", staging, MIRROR)
-    succeed("store", "stop-mirror", staging)
-    sell("test", path=staging)
+    follow(fail("store", "stop-mirror", staging), "--mark")
+    sell("test", path=staging, mirror=None)
 
     assert contents(MIRROR) == before
 
@@ -347,25 +347,32 @@ def test_advice_for_a_lost_journal_does_not_trust_a_mirror_that_was_stopped_unno
     assert status()["restore_unconfirmed"]
 
 
-def test_repeated_stop_marks_the_mirror_so_that_it_is_only_a_backup() -> None:
-    stop_while_unmounted()
+def test_stopped_mirror_is_only_a_backup() -> None:
+    sell("book")
     succeed("store", "stop-mirror", SHOP)
+    sell("pen")
     shutil.rmtree(SHOP)
 
+    assert "is stopped" in succeed("store", "verify", MIRROR)
     follow(fail("store", "restore", MIRROR, SHOP, "--lossless"), "restore")
 
     assert orders() == ["book"]
     assert status()["restore_unconfirmed"]
 
 
-def test_repeated_stop_leaves_the_mirror_of_another_journal_alone() -> None:
+def test_snapshot_from_a_time_when_the_mirror_was_stopped_is_refused() -> None:
     stop_while_unmounted()
+    shutil.copytree(SHOP, "snapshot")
     unmount(MIRROR)
-    sell(path=Path("other"))
+    succeed("store", "start-mirror", SHOP, MIRROR)
+    sell("ink")
+    replace(SHOP, "snapshot")
 
-    succeed("store", "stop-mirror", SHOP, "--forget")
+    advice = refusal("is stopped, but .* has another history")
 
-    sell("ink", path=Path("other"))
+    SHOP.rename("aside")
+    follow(advice, "restore", "--lossless")
+    assert orders() == ["book", "pen", "ink"]
 
 
 def test_corrupt_record_stays_intact_in_the_mirror_through_further_commits_and_a_stop() -> None:
