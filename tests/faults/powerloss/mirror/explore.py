@@ -114,15 +114,16 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--per-phase", type=int, default=100, help="maximum number of images of one workload's phase")
     parser.add_argument("--fault", choices=workload.FAULTS, default="", help="inject a bug that must be detected")
     options = parser.parse_args(arguments)
-    images: Counter[str] = Counter()
+    total = Outcome()
     for seed in itertools.count(options.seed):
         outcome = explore(seed, per_phase=options.per_phase, fault=options.fault)
-        images += outcome.images
+        total.images += outcome.images
+        total.violations += outcome.violations
         print(f"seed {seed}: {dict(outcome.images)}", *outcome.violations, sep="\n  ", flush=True)
-        if outcome.violations or images.total() >= options.images:
+        if total.violations or total.images.total() >= options.images:
             break
-    print(f"{images.total()} images, {outcome.violations.total()} violations: {dict(images)}")
-    return 1 if outcome.violations else 0
+    print(f"{total.images.total()} images, {total.violations.total()} violations: {dict(total.images)}")
+    return 1 if total.violations else 0
 
 
 if __name__ == "__main__":

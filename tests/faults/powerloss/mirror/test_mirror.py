@@ -25,7 +25,7 @@ def test_power_loss_leaves_every_acknowledged_write_in_both_directories() -> Non
 @pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_injected_durability_bug_is_detected(fault: str) -> None:
-    assert explore(seed=1, per_phase=50, fault=fault).violations
+    assert explore(seed=1, per_phase=100, fault=fault).violations
 
 
 @pytest.mark.slow

@@ -34,12 +34,15 @@ from tests.faults.powerloss.workload import Service
 from tests.support.provider import KINDS
 
 PHASES: Final = ("start", "commits", "switch", "vacuum", "restore", "stop", "stopped")
+START_FRAMES_MAX: Final = 6
 STEP_BYTES: Final = 4_096
 """Replaces the mirror's larger steps, so that a small journal needs several to copy its rows or extend a file."""
 
 
 def _write_unflushed_header(self: MirrorFiles, file: int, header: Mark) -> None:
     os.pwrite(self.descriptors[file], header.pack(), 0)
+    if header.number <= START_FRAMES_MAX:  # A mirror that never starts would be too easy to detect.
+        os.fsync(self.descriptors[file])
 
 
 FAULTS: Final[dict[str, Any]] = {
