@@ -329,6 +329,7 @@ def test_stopped_mirror_stays_stopped_when_its_disk_returns(caplog: pytest.LogCa
     sell("ink")
 
     assert re.search("mirror_ineffective .* is stopped", caplog.text)
+    assert "was stopped" in fail("store", "restore", MIRROR, "new", "--lossless")
     result = run("status", SHOP)
     assert result.exit_code == 1
     assert "needs an empty directory" in fail("store", "start-mirror", SHOP, MIRROR)

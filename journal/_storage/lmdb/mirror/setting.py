@@ -16,7 +16,7 @@ from journal import _store
 from journal._format.records import MIRROR_LEVEL, MirrorRow
 from journal._storage.lmdb import paths
 from journal._storage.lmdb.format import CONTENT, HEADER_KEY, decode_header, is_valid
-from journal._storage.lmdb.mirror.format import FILE_NAMES, Changes, Mark
+from journal._storage.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._storage.lmdb.reader import Snapshot
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
@@ -110,7 +110,7 @@ def copy_advice(journal: str) -> str:
 
 def restore_advice(directory: str, journal: str, last: Mark) -> str:
     """Return how to restore from a mirror. Only the operator can know whether it is up to date."""
-    return (
-        f"run {command('restore', directory, journal)}, "
-        f"and add --lossless only if the service wrote nothing after {last.time}"
-    )
+    restore = command("restore", directory, journal)
+    if is_stopped(directory):
+        return f"run {restore}, unless you have a backup or mirror from after {last.time}"
+    return f"run {restore}, and add --lossless only if the service wrote nothing after {last.time}"
