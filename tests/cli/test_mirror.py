@@ -376,6 +376,35 @@ def test_snapshot_from_a_time_when_the_mirror_was_stopped_is_refused() -> None:
     assert orders() == ["book", "pen", "ink"]
 
 
+def test_rollback_that_was_stopped_without_the_mirror_is_refused_when_that_returns() -> None:
+    roll_back("pen", "ink")
+    unmount(MIRROR)
+    succeed("store", "stop-mirror", SHOP)
+    replace(MIRROR, "unmounted")
+
+    refusal("another history")
+
+
+def test_forgetting_marks_a_mirror_that_has_returned() -> None:
+    stop_while_unmounted()
+
+    succeed("store", "stop-mirror", SHOP, "--forget")
+
+    assert "was stopped" in fail("store", "restore", MIRROR, "new", "--lossless")
+
+
+def test_moved_journal_can_stop_a_mirror_that_is_behind() -> None:
+    sell("book")
+    shutil.copytree(MIRROR, "nightly")
+    sell("pen")
+    replace(MIRROR, "nightly")
+    path = SHOP.rename("moved shop")
+
+    succeed("store", "stop-mirror", path)
+
+    sell("ink", path=path)
+
+
 def test_corrupt_record_stays_intact_in_the_mirror_through_further_commits_and_a_stop() -> None:
     sell("a book that has a long title", "pen")
     flip(SHOP, b"long title", 0)
