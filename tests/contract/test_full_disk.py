@@ -64,6 +64,7 @@ def fill_disk(j: Journal, disk: Disk, free_bytes: int = 1024 * 1024) -> list[str
 
 
 @pytest.mark.parametrize("free_bytes", [0, 1, 100, 4095, 4096, 4097, 50_000, 1024 * 1024])
+@pytest.mark.no_mirror(reason="the limit on file sizes would fill the mirror before the journal")
 def test_full_disk_rejects_writes_and_allows_reads(j: Journal, disk: Disk, free_bytes: int) -> None:
     appended = fill_disk(j, disk, free_bytes)
     run = unused()
@@ -189,6 +190,7 @@ def test_open_effects_can_be_settled_on_full_disk(j: Journal, disk: Disk) -> Non
     assert j.unfinished() == []
 
 
+@pytest.mark.no_mirror(reason="the limit on file sizes would fill the mirror before the journal")
 def test_outcome_larger_than_the_reserve_is_unresolved(j: Journal, disk: Disk) -> None:
     result = "x" * 2 * OUTCOME_BYTES
 
@@ -223,6 +225,7 @@ def test_recovery_raises_on_full_disk_and_resumes_without_duplicates(j: Journal,
     assert [run.count for run in runs] == [1, 1, 1, 1]
 
 
+@pytest.mark.no_mirror(reason="the limit on file sizes would fill the mirror before the journal")
 def test_existing_cursor_can_advance_on_full_disk(j: Journal, disk: Disk) -> None:
     """Otherwise the cursor would block the compaction that frees space."""
     j.append("filler", "first", op_id="first")
@@ -236,6 +239,7 @@ def test_existing_cursor_can_advance_on_full_disk(j: Journal, disk: Disk) -> Non
 
 
 @pytest.mark.parametrize("method", ["compact", "prune_effects"])
+@pytest.mark.no_mirror(reason="the limit on file sizes would fill the mirror before the journal")
 def test_freed_pages_are_reused_on_full_disk(j: Journal, disk: Disk, method: str) -> None:
     for number in range(20):
         j.run_effect(("mail", number), lambda: "x" * 30_000)

@@ -466,6 +466,7 @@ def suspend_holding_lock(j: Journal, writer: Peer) -> tuple[int, JournalBusyErro
 
 @pytest.mark.lmdb
 @pytest.mark.slow
+@pytest.mark.no_mirror(reason="with a mirror, a writable open also waits for the writer lock")
 def test_writer_lock_timeout_raises_busy_error_with_pid(
     open_journal: Callable[..., Journal], start_peer: Start, tmp_path: Path
 ) -> None:

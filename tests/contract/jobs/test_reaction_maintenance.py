@@ -381,6 +381,7 @@ def test_descendant_inherits_the_trace_ids_after_a_restore(site: Site, tmp_path:
 
 
 @pytest.mark.parametrize("damage", [b"garbage", None], ids=["corrupt", "missing"])
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_descendant_runs_if_its_root_is_damaged(tmp_path: Path, damage: bytes | None) -> None:
     with contextlib.closing(Site(tmp_path / "journal")) as site:
         deploy_follow_up(site)

@@ -150,6 +150,7 @@ def test_corrupt_timer_is_reported_and_loses_no_job(site: Site, app: App) -> Non
 
 
 @pytest.mark.lmdb
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_worker_keeps_reporting_a_corrupt_index_and_its_job_continues_after_reindex(site: Site, path: Path) -> None:
     def deploy() -> Any:
         app = site.deploy()

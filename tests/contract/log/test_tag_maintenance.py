@@ -272,6 +272,7 @@ def test_verify_reports_an_undecodable_row(release: Open, kind: str) -> None:
 @pytest.mark.slow
 @pytest.mark.lmdb
 @pytest.mark.parametrize("kind", ["event", "value", "mark", "complete"])
+@pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_row_is_reported_and_reindex_repairs_it(release: Open, path: Any, kind: str) -> None:
     j = release(by_name)
     owners(j)

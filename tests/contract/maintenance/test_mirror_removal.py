@@ -10,6 +10,8 @@ import journal
 from journal import Journal
 from journal.admin import Admin
 from tests.support import cli
+from tests.support.forced_mirror import force_mirrors
+from tests.support.journals import leave_open
 from tests.support.mailer import BY
 from tests.support.stubs import Clock
 
@@ -29,7 +31,8 @@ def mirror(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def j(path: Path, mirror: Path, clock: Clock) -> Iterator[Journal]:
-    with journal.open(path, mirror=mirror, clock=clock) as j:
+    """Provide a journal that is compared with its mirror at the end."""
+    with force_mirrors(path.parent), journal.open(path, mirror=mirror, clock=clock) as j:
         yield j
 
 
@@ -53,6 +56,18 @@ def forget_a_page(j: Journal, clock: Clock) -> None:
     j.append("pages", PAGE, op_id=f"page-{j.sequence('pages') + 1}")
     j.save_cursor("reader", j.head())
     j.forget_events("pages", older_than=timedelta(days=2.5))
+
+
+def test_mirror_keeps_the_rest_of_a_partly_forgotten_commit(j: Journal, mirror: Path, clock: Clock) -> None:
+    j.append_all("pages", [("done", "text"), ("held", "text")])
+    _, held = j.read("pages")
+    leave_open(j, held.effect_key("print"))
+    j.save_cursor("reader", j.head())
+    clock.advance(2 * DAY)
+
+    j.forget_events("pages", older_than=timedelta(days=1))
+
+    assert restored_ids(mirror, "pages") == ["held"]
 
 
 @pytest.mark.slow
