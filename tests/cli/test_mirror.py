@@ -148,6 +148,15 @@ def test_original_that_returns_after_a_takeover_can_neither_write_nor_stop_the_m
     sell("pen", path=Path("new"))
 
 
+def test_replaced_journal_cannot_stop_the_mirror_even_while_that_is_missing() -> None:
+    sell("book")
+    SHOP.rename("aside")
+    succeed("store", "restore", MIRROR, SHOP, "--lossless")
+    unmount(MIRROR)
+
+    assert "belongs to" in fail("store", "stop-mirror", "aside")
+
+
 def test_takeover_is_refused_while_an_original_exists_at_another_path() -> None:
     sell("book")
     assert "still exists" in fail("store", "restore", MIRROR, "new", "--lossless")
