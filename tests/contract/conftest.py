@@ -13,7 +13,8 @@ from journal._support import system
 from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
 from tests.support.forced_mirror import force_mirrors
-from tests.support.peer import Peer
+from tests.support.forks import Forks
+from tests.support.peer import Peer, fork_server
 from tests.support.provider import FileProvider
 from tests.support.stubs import Clock
 
@@ -234,14 +235,20 @@ def provider(tmp_path: Path) -> FileProvider:
     return FileProvider(tmp_path / "provider")
 
 
+@pytest.fixture(scope="session")
+def peer_forks() -> Iterator[Forks | None]:
+    with fork_server() as forks:
+        yield forks
+
+
 @pytest.fixture
-def start_peer(path: Path, provider: FileProvider) -> Iterator[Callable[..., Peer]]:
+def start_peer(path: Path, provider: FileProvider, peer_forks: Forks | None) -> Iterator[Callable[..., Peer]]:
     """Return a function that starts another process with the same journal and provider."""
     peers: list[Peer] = []
 
     def start(scenario: str, **arguments: Any) -> Peer:
         directory = arguments.pop("directory", path)
-        peer = Peer(scenario, directory, provider=str(provider.path), **arguments)
+        peer = Peer(scenario, directory, forks=peer_forks, provider=str(provider.path), **arguments)
         peers.append(peer)
         return peer
 

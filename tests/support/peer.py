@@ -7,33 +7,38 @@ import queue
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.support.threads import TIMEOUT_SECONDS
+from tests.support.forks import Forks
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+FORKED_SCENARIOS = {"append", "append_with_state", "call", "clear_and_rerun", "compact", "contend", "tally"}
+"""These do not depend on how their interpreter starts or exits, or on being a child of the test's process."""
 
 
 class Peer:
     """A subprocess that runs one scenario of `peer_main.py` on the same journal."""
 
-    def __init__(self, scenario: str, path: Path, *, hash_seed: str = "random", **arguments: Any) -> None:
-        package = __package__ or ""
-        self._process = subprocess.Popen(
-            [
-                sys.executable,
-                "-W",
-                "error",
-                "-m",
-                f"{package}.peer_main",
-                scenario,
-                json.dumps({"path": str(path), **arguments}),
-            ],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        )
+    def __init__(
+        self, scenario: str, path: Path, *, forks: Forks | None = None, hash_seed: str = "random", **arguments: Any
+    ) -> None:
+        encoded = json.dumps({"path": str(path), **arguments})
+        may_fork = scenario in FORKED_SCENARIOS and hash_seed == "random"
+        self._process: _ForkedProcess | subprocess.Popen[str]
+        if forks and may_fork:
+            self._process = _ForkedProcess(forks, scenario, encoded)
+        else:
+            self._process = subprocess.Popen(
+                [sys.executable, "-W", "error", "-m", f"{__package__}.peer_main", scenario, encoded],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            )
         self._lines: queue.Queue[str] = queue.Queue()
         self._pump = threading.Thread(target=self._read, daemon=True)
         self._pump.start()
@@ -67,7 +72,10 @@ class Peer:
 
     def wait_until_dead(self) -> int:
         """Wait for the process to exit and return its status."""
-        return self._process.wait(TIMEOUT_SECONDS)
+        wait_until(lambda: self._process.poll() is not None)
+        status = self._process.poll()
+        assert status is not None
+        return status
 
     def kill(self) -> None:
         """Send SIGKILL and wait for the process to exit."""
@@ -89,3 +97,39 @@ class Peer:
             assert stream is not None
             with contextlib.suppress(OSError):
                 stream.close()
+
+
+@contextlib.contextmanager
+def fork_server() -> Iterator[Forks | None]:
+    """On Linux, provide the `forks` of a `Peer`. A new interpreter takes longer to start than most tests to run."""
+    if sys.platform == "linux":
+        with contextlib.closing(Forks(str(Path(__file__).with_name("peer_fork.py")))) as forks:
+            yield forks
+    else:
+        yield None
+
+
+class _ForkedProcess:
+    """A child of the fork server, with the members of `Popen` that `Peer` uses."""
+
+    def __init__(self, forks: Forks, scenario: str, arguments: str) -> None:
+        self._forks = forks
+        with tempfile.TemporaryDirectory() as directory:
+            commands = Path(directory, "commands")
+            messages = Path(directory, "messages")
+            os.mkfifo(commands)
+            os.mkfifo(messages)
+            self.pid = forks.start(scenario, arguments, str(commands), str(messages))
+            # Each call waits until the child opens the other end.
+            self.stdin = commands.open("w")
+            self.stdout = messages.open()
+
+    def poll(self) -> int | None:
+        return self._forks.exit_code(self.pid)
+
+    def send_signal(self, number: signal.Signals) -> None:
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
