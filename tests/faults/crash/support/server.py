@@ -23,8 +23,6 @@ from journal.testing import ManualClock  # noqa: F401 - preloaded for all childr
 
 from .processes import REQUEST_BYTES_MAX, Child, Processes
 
-POLL_SECONDS = 0.002
-
 
 def serve(listener: socket.socket, client: socket.socket) -> None:
     """Fork a child for each request until standard input closes."""
@@ -32,8 +30,21 @@ def serve(listener: socket.socket, client: socket.socket) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # pytest handles Ctrl-C.
     gc.freeze()  # A collection in a child would copy every shared page.
     children: dict[int, Connection] = {}
+    exits, wakeup = socket.socketpair()
+    wakeup.setblocking(False)
+    signal.set_wakeup_fd(wakeup.fileno(), warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # Only a signal with a handler is written to `wakeup`.
+
+    def stop_watching_exits() -> None:
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        signal.set_wakeup_fd(-1)
+        exits.close()
+        wakeup.close()
+
     while True:
-        ready = wait([sys.stdin.fileno(), listener], POLL_SECONDS if children else None)
+        ready = wait([sys.stdin.fileno(), listener, exits])
+        if exits in ready:
+            exits.recv(1)
         for pid in list(children):
             exited, status = os.waitpid(pid, os.WNOHANG)
             if not exited:
@@ -41,6 +52,7 @@ def serve(listener: socket.socket, client: socket.socket) -> None:
             with children.pop(pid) as channel, contextlib.suppress(OSError):  # The requester may have exited.
                 channel.send(("exit", os.waitstatus_to_exitcode(status)))
         if sys.stdin.fileno() in ready:
+            stop_watching_exits()
             return
         if listener in ready:
             request, descriptors, _, _ = socket.recv_fds(listener, REQUEST_BYTES_MAX, 1)
@@ -48,6 +60,7 @@ def serve(listener: socket.socket, client: socket.socket) -> None:
             channel = Connection(descriptors[0])
             pid = os.fork()
             if pid == 0:
+                stop_watching_exits()
                 listener.close()
                 for other in children.values():
                     other.close()
