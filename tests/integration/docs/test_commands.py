@@ -87,8 +87,8 @@ def complete(name: str, options: list[str]) -> set[str]:
 class Incident(Collector):
     """A journal in which a command finds something to do. `values` has the value for each parameter."""
 
-    def __init__(self, new_location: Callable[[], str]) -> None:
-        super().__init__(new_location(), grace=0, logger=json_logger(Path("app.log")))
+    def __init__(self, location: str, new_location: Callable[[], str]) -> None:
+        super().__init__(location, grace=0, logger=json_logger(Path("app.log")))
         self.charge.audit(lambda since, until: [])
         self.app.read_model(lambda: sqlite3.connect("sales.db"), reset=["SELECT 1"], name="sales")(
             lambda db, event: None
@@ -205,11 +205,20 @@ class Incident(Collector):
 
 
 @pytest.fixture
+def location(new_journal_location: Callable[[], str], command: str, request: pytest.FixtureRequest) -> str:
+    """Return the journal's location. Only the `store` commands can change a schema, so the others share one."""
+    is_on_postgres = request.node.get_closest_marker("postgres") is not None
+    if is_on_postgres and not command.startswith("store "):
+        return str(request.getfixturevalue("empty_postgres_journal"))
+    return new_journal_location()
+
+
+@pytest.fixture
 def incident(
-    new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    location: str, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Incident]:
     monkeypatch.chdir(tmp_path)
-    incident = Incident(new_journal_location)
+    incident = Incident(location, new_journal_location)
     monkeypatch.setitem(sys.modules, "documented", SimpleNamespace(app=incident.app))
     monkeypatch.setattr(sys, "path", list(sys.path))  # A command that imports an app adds the current directory.
     yield incident

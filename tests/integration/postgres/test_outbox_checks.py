@@ -23,6 +23,12 @@ pytestmark = pytest.mark.postgres
 OpenService = Callable[..., contextlib.AbstractContextManager[journal.Journal]]
 
 
+@pytest.fixture
+def postgres_url(empty_postgres_journal: str) -> str:
+    """Reuse one schema, which none of these tests changes."""
+    return empty_postgres_journal
+
+
 @pytest.fixture(params=["open", "open_async", "App.journal", "App.journal_async"])
 def open_service(request: pytest.FixtureRequest, postgres_url: str) -> Iterator[OpenService]:
     """Return a function that opens the journal in one of the ways that a service can."""
