@@ -87,7 +87,7 @@ def _restore_megabytes(source: Path) -> float:
 
 def _print_restores(options: Options) -> None:
     rows = []
-    for orders in (20,) if options.quick else (10_000, 20_000, 40_000):
+    for orders in (20,) if options.quick else (8_000, 24_000):
         with _backup_and_mirror(options, orders) as (backup, mirror):
             cases = {source: partial(_restore_seconds, source) for source in (backup, mirror)}
             results = in_rounds(cases, options.rounds)

@@ -67,8 +67,10 @@ def collect() -> list[tuple[str, list[str]]]:
 
 
 def is_for_both_stores(name: str, options: list[str]) -> bool:
-    """Return whether a command works on an existing journal, and its help does not limit it to PostgreSQL."""
+    """Return whether a command works on an existing journal, and its help does not limit it to one store."""
     if name not in COMMANDS or name == "demo":
+        return False
+    if name.endswith("-mirror") or "--lossless" in options:  # The guide's examples and `cli/test_mirror.py` run these.
         return False
     return COMMANDS[name].rich_help_panel != "PostgreSQL" and "--sql" not in options
 
