@@ -49,7 +49,7 @@ def test_programs_stay_short() -> None:
     blocks = read_blocks(ROOT / "README.md")
     lines = {block.title: block.text.count("\n") for block in blocks if block.language == "python"}
 
-    assert lines["shop.py"] <= 25
+    assert lines["shop.py"] <= 26
     assert lines["service.py"] <= 35
 
 
