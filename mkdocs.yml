@@ -80,6 +80,7 @@ not_in_nav: |
 nav:
   - Start:
       - Home: index.md
+      - start/choose.md
       - start/recover.md
       - start/commands.md
       - start/fastapi.md
@@ -88,6 +89,7 @@ nav:
       - start/comparison.md
   - Guides:
       - guides/service.md
+      - guides/webhooks.md
       - guides/effects.md
       - guides/commands.md
       - guides/jobs.md

@@ -107,10 +107,11 @@ def test_each_seller_is_paid_once_through_all_incidents(tmp_path: Path, monkeypa
                 rotate_logs()  # The second rotation compresses the first file.
             elif command.startswith("kill"):
                 assert server.wait(WAIT_SECONDS) == 0
-            elif command.endswith("--dry-run"):
+            elif command.endswith("--lossless"):
                 servers.enter_context(gunicorn(listener))
 
         assert "another payout" in run("curl -sX PUT localhost:8000/payouts/p1?seller=bob&cents=1", address)
+        assert read("mail.txt").split() == ["ann", "bob", "cy"]
         assert read("ledger.txt").split()[1::2] == ["500", "700", "900"]
         assert shell("journal status payouts.journal").returncode == 0
-        assert shell("journal audit logs payouts.journal logs/*.log* --since 25h").returncode == 1
+        assert shell("journal audit logs payouts.journal logs/*.log* --since 25h").returncode == 0
