@@ -94,7 +94,10 @@ def render(results: pathlib.Path) -> str:
         y += row_height(columns) * len(columns[0].rows)
 
     machine = events.partition(";")[0]
+    versions = {find(r"Measured with version (\S+)", output) for output in (events, jobs)}
     caption = (
+        f"Version {' and '.join(sorted(versions))}, with logging off. These rates are not sustained: "
+        "most rounds last under a second for events, and a few seconds for jobs. "
         "Longer is better, and each group of bars has its own scale. Times are round trips to the server. "
         "Events have about 60 bytes, and a rebuild uses no snapshot. "
         "A slower disk favours SQLite, which flushes once for each commit; LMDB flushes twice. "
@@ -217,7 +220,8 @@ def group(rates: Rates, x: int, y: int) -> Iterator[str]:
     for rate, style in zip((rates.own, *rates.peers), BAR_STYLES, strict=False):
         width = round(BAR_WIDTH_MAX * rate / max(rates.own, *rates.peers))
         yield bar(x, y, width, style)
-        yield text(x + width + 5, y + 10, f"{rate:,.0f}", "rate")
+        rounded = float(f"{rate:.2g}")
+        yield text(x + width + 5, y + 10, f"{rounded:,.0f}", "rate")
         y += BAR_HEIGHT + 1
 
 
