@@ -1,6 +1,6 @@
 """The default suite: appends, effects and `recover` on local files. It needs only the library's own dependencies."""
 
-import logging
+import os
 import subprocess
 import sys
 import tempfile
@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-from benchmarks import measure
+from benchmarks import measure, mirror, sustained
 from benchmarks.events import workloads
 from benchmarks.events.systems import open_store
 from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, THREADS, Round
@@ -26,9 +26,10 @@ PEER = "eventsourcing"
 EQUAL_PEER = "eventsourcing with intents"
 CHECKOUT = Path(__file__).resolve().parents[1]
 MANY_SLOTS = 32
-SHORT_SECONDS = 3
-LONG_SECONDS = 6
-"""For the workloads whose rounds are long. All workloads together take about a minute."""
+SHORT_SECONDS = 1.5
+LONG_SECONDS = 2.5
+"""For the workloads whose rounds are long. The whole suite must end within 90 seconds on two slow cores."""
+MIRROR_ROUND_SECONDS = 0.2
 BACKLOG_FLUSH_SECONDS = 0.1
 """The longest time that one flush for each event of a backlog may take."""
 BACKLOG_EVENTS_MIN = 2
@@ -59,9 +60,20 @@ def run(options: measure.Options) -> None:
 
     print(f"\nThe stores are in {options.disk.parent}, where one flush took {flush_seconds * 1000:.2f} ms.")
     print(f"The rows for effects and `recover` start with a backlog of {backlog} events.")
+    print(f"Each row repeats its rounds for {SHORT_SECONDS} or {LONG_SECONDS} seconds, so rely on the ratios.")
     _print_rates(results, version)
     _print_equal_work(results)
     _print_logging(results)
+
+    if options.selects("mirror"):
+        measure.progress("Appends with a mirror")
+        mirror.print_appends(options, MIRROR_ROUND_SECONDS)
+    if version and options.selects("ordered"):
+        measure.progress("An ordered backlog")
+        sustained.print_comparison(options)
+    if options.selects("sustained"):
+        measure.progress("Sustained loads")
+        sustained.print_sustained(options)
 
 
 def _backlog_events(flush_seconds: float) -> int:
@@ -97,13 +109,12 @@ def _workloads(backlog: int) -> list[Workload]:
 
 def _measure(options: measure.Options, workload: Workload, *, has_peer: bool) -> Rates:
     systems = [system for system in workload.systems if has_peer or system in (JOURNAL, LOGGING)]
-    deadline = time.monotonic() + workload.seconds
     with ExitStack() as stack:
         cases = {}
         for system in systems:
             directory = stack.enter_context(tempfile.TemporaryDirectory(dir=options.disk))
             cases[system] = stack.enter_context(workload.prepare(system, Path(directory)))
-        return measure.in_rounds(cases, 1) if options.quick else _rounds_until(deadline, cases)
+        return measure.in_rounds(cases, 1) if options.quick else _rounds_for(workload.seconds, cases)
 
 
 @contextmanager
@@ -117,20 +128,8 @@ def _in_store(workload: Callable[..., Round], system: str, directory: Path, **ar
 
 
 def _with_info_lines(run_round: Round, path: Path) -> float:
-    """Run a round with the handler and format of `logging.basicConfig(filename=path, level="INFO")`."""
-    logger = logging.getLogger("journal")
-    with closing(logging.FileHandler(path, mode="w", encoding="utf-8")) as handler:
-        handler.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
-        logger.addHandler(handler)
-        logger.setLevel(logging.INFO)
-        try:
-            rate = run_round()
-        finally:
-            logger.setLevel(logging.NOTSET)
-            logger.removeHandler(handler)
-    if b"operation_committed" not in path.read_bytes():
-        raise RuntimeError(f"the journal logged no event to {path}")
-    return rate
+    with measure.info_lines(path):
+        return run_round()
 
 
 @contextmanager
@@ -140,10 +139,13 @@ def _in_new_process(system: str, directory: Path) -> Iterator[Round]:
     command = [sys.executable, "-m", f"benchmarks.startup.{program}", str(directory.resolve())]
     if system == LOGGING:
         command.append(str(directory.resolve().with_suffix(".log")))
+    # pip compiles an installed package, but not a checkout. With this cache, the warm-up compiles both.
+    environment = os.environ | {"PYTHONPYCACHEPREFIX": str(directory.resolve().with_name("bytecode"))}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
 
     def run_round() -> float:
         started = time.perf_counter()
-        with subprocess.Popen(command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(command, cwd=CHECKOUT, env=environment, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             sent = process.stdout.readline()
             seconds = time.perf_counter() - started
@@ -154,9 +156,10 @@ def _in_new_process(system: str, directory: Path) -> Iterator[Round]:
     yield run_round
 
 
-def _rounds_until(deadline: float, cases: Mapping[str, Round]) -> Rates:
+def _rounds_for(seconds: float, cases: Mapping[str, Round]) -> Rates:
     """Warm up, and run at least one round. The order alternates to cancel out drift."""
     measure.in_rounds(cases, 1)
+    deadline = time.monotonic() + seconds
     rates: Rates = {system: [] for system in cases}
     order = list(cases)
     while True:
@@ -185,12 +188,13 @@ def _print_rates(results: Mapping[str, Rates], peer_version: str | None) -> None
         elif peer_version:
             row += ["", ""]
         rows.append(row)
-    _print_table(caption, header, rows)
+    measure.print_aligned(caption, header, rows)
 
 
 def _print_equal_work(results: Mapping[str, Rates]) -> None:
     caption = (
         f"Equal work: {PEER} also saves an intent before each effect, and the outcome after it."
+        "\nIn a backlog, it commits an outcome with the next intent, as `consume` does."
         "\nMedian events per second. In the last ratio, only the journal writes INFO lines."
     )
     rows = []
@@ -198,7 +202,7 @@ def _print_equal_work(results: Mapping[str, Rates]) -> None:
         if EQUAL_PEER in rates:
             ours, theirs = rates[JOURNAL], rates[EQUAL_PEER]
             rows.append([label, _median(ours), _median(theirs), _ratio(ours, theirs), _ratio(rates[LOGGING], theirs)])
-    _print_table(caption, ["Workload", JOURNAL, PEER, measure.RATIO_COLUMN, "Ratio with INFO"], rows)
+    measure.print_aligned(caption, ["Workload", JOURNAL, PEER, measure.RATIO_COLUMN, "Ratio with INFO"], rows)
 
 
 def _print_logging(results: Mapping[str, Rates]) -> None:
@@ -212,7 +216,7 @@ def _print_logging(results: Mapping[str, Rates]) -> None:
             quiet_us = [1e6 / rate for rate in rates[JOURNAL]]
             logged_us = [1e6 / rate for rate in rates[LOGGING]]
             rows.append([label, _median(quiet_us), _median(logged_us), _ratio(logged_us, quiet_us)])
-    _print_table(caption, ["Workload", "Without INFO", "With INFO", measure.RATIO_COLUMN], rows)
+    measure.print_aligned(caption, ["Workload", "Without INFO", "With INFO", measure.RATIO_COLUMN], rows)
 
 
 def _median(values: Sequence[float]) -> str:
@@ -222,15 +226,3 @@ def _median(values: Sequence[float]) -> str:
 
 def _ratio(numerators: Sequence[float], denominators: Sequence[float]) -> str:
     return measure.spread(measure.ratios(numerators, denominators), ".2f")
-
-
-def _print_table(caption: str, header: list[str], rows: list[list[str]]) -> None:
-    if rows:
-        header, *rows = _aligned([header, *rows])
-        measure.print_table(caption, header, rows)
-
-
-def _aligned(rows: list[list[str]]) -> list[list[str]]:
-    """Pad the cells, so that the table is readable in a terminal."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)] for row in rows]

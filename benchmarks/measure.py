@@ -7,8 +7,9 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
@@ -123,6 +124,12 @@ def spread(values: Sequence[float], spec: str = ".1f") -> str:
     return f"{min(values):{spec}} / **{median(values):{spec}}** / {max(values):{spec}}"
 
 
+def two_digits(value: float) -> str:
+    """Format a value with at most two significant digits."""
+    rounded = float(f"{value:.2g}")
+    return f"{rounded:,g}"
+
+
 def compare(rates: Sequence[float], baseline: Sequence[float]) -> list[str]:
     """Return three cells: both median rates, and their ratio."""
     ratio = ratios(rates, baseline)
@@ -141,6 +148,35 @@ def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str
     print(f"\n{caption}\n")
     for row in (header, ["-" * len(title) for title in header], *rows):
         print(f"| {' | '.join(row)} |", flush=True)
+
+
+def print_aligned(caption: str, header: list[str], rows: list[list[str]]) -> None:
+    """Print a table unless it is empty. Pad its cells, so that it is readable in a terminal."""
+    if not rows:
+        return
+    widths = [max(map(len, column)) for column in zip(header, *rows, strict=True)]
+
+    def padded(row: list[str]) -> list[str]:
+        return [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
+
+    print_table(caption, padded(header), map(padded, rows))
+
+
+@contextmanager
+def info_lines(path: Path) -> Iterator[None]:
+    """Log with the handler and format of `logging.basicConfig(filename=path, level="INFO")`."""
+    logger = logging.getLogger("journal")
+    with closing(logging.FileHandler(path, mode="w", encoding="utf-8")) as handler:
+        handler.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
+        logger.addHandler(handler)
+        logger.setLevel(logging.INFO)
+        try:
+            yield
+        finally:
+            logger.setLevel(logging.NOTSET)
+            logger.removeHandler(handler)
+    if b"operation_committed" not in path.read_bytes():
+        raise RuntimeError(f"the journal logged no event to {path}")
 
 
 def hide_creation_warnings() -> None:

@@ -12,7 +12,16 @@ from functools import partial
 from pathlib import Path
 
 import journal
-from benchmarks.measure import RATIO_COLUMN, Options, flush_time, growth, in_rounds, print_table, throughput
+from benchmarks.measure import (
+    RATIO_COLUMN,
+    Options,
+    flush_time,
+    growth,
+    in_rounds,
+    print_aligned,
+    print_table,
+    throughput,
+)
 
 THREADS = 32
 EVENT = {"item": "a book with a rather long title", "cents": 1_999}
@@ -41,7 +50,7 @@ def print_appends(options: Options, seconds: float = 1.0) -> None:
             cases = {j: partial(_append_milliseconds, j, callers, seconds) for j in (plain, safe)}
             results = in_rounds(cases, options.rounds)
             rows.append([label, *growth(results[plain], results[safe])])
-    print_table(
+    print_aligned(
         f"The price of a mirror: milliseconds that an append takes on LMDB, in {options.rounds} rounds of "
         f"{seconds:g} s. Both directories are on one disk. Logging is off. {flush_time(options.disk)}",
         ["Appends", "Without", "With a mirror", RATIO_COLUMN],

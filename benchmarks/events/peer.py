@@ -3,9 +3,10 @@
 # ruff: noqa: D102 - `Store` documents the methods
 
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
 from functools import cache, cached_property
 from pathlib import Path
@@ -15,7 +16,7 @@ from uuid import NAMESPACE_URL, UUID, uuid5
 
 from eventsourcing import domain
 from eventsourcing.application import AggregateNotFoundError, Application
-from eventsourcing.persistence import Tracking
+from eventsourcing.persistence import Notification, Tracking
 from eventsourcing.projection import ApplicationSubscription
 
 from benchmarks.events.peer_effects import Effects
@@ -195,6 +196,48 @@ class EventSourcingWithIntents(EventSourcing):
     def close(self) -> None:
         self._effects.close()
         super().close()
+
+
+@contextmanager
+def followers_with_backlog(
+    directory: Path, events: Sequence[dict[str, Any]], send: Callable[[Any], object], count: int
+) -> Iterator[Callable[[], None]]:
+    """Store a page of events in a stream for each order, and yield a function that sends them.
+
+    The function reads the log once, and divides the streams evenly among followers with a thread and a file each.
+    """
+
+    def send_share(follower: Effects, share: list[Notification]) -> None:
+        for event, tracking in follower.convert_notifications(app.name, share):
+            follower.process_event(event, tracking)
+
+    def send_all() -> None:
+        shares: list[list[Notification]] = [[] for _ in followers]
+        for notification in app.notification_log.select(1, PAGE_EVENTS):
+            order = UUID(str(notification.originator_id)).int
+            shares[order % count].append(notification)
+        with ThreadPoolExecutor(count) as pool:
+            list(pool.map(send_share, followers, shares))
+
+    with closing(_Counters(settings(str(directory)))) as app, ExitStack() as stack:
+        app.save(*_in_order_streams(events))
+        followers = []
+        for number in range(count):
+            own_directory = directory / str(number)
+            own_directory.mkdir()
+            follower = Effects(str(own_directory), app, send)
+            stack.callback(follower.close)
+            followers.append(follower)
+        yield send_all
+
+
+def _in_order_streams(events: Sequence[dict[str, Any]]) -> Iterator[domain.DomainEvent]:
+    versions: Counter[UUID] = Counter()
+    now = datetime.now(UTC)
+    for event in events:
+        stream_id = UUID(int=event["order"])
+        versions[stream_id] += 1
+        yield _Happened(originator_id=stream_id, originator_version=versions[stream_id], timestamp=now, data=event)
 
 
 class _Happened(domain.DomainEvent):

@@ -10,6 +10,7 @@ from importlib import metadata
 from pathlib import Path
 
 import pytest
+from eventsourcing.persistence import IntegrityError
 
 from benchmarks.events.systems import open_store
 
@@ -53,8 +54,10 @@ def test_default_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path
     assert "1 of 12: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
-    assert result.stdout.count("\n| ---") == 2
+    assert result.stdout.count("\n| ---") == 4
     assert "Equal work" not in result.stdout
+    assert compared_rows(result.stdout, "The price of a mirror") == {"One caller", "32 threads"}
+    assert re.search(r"Median delay, ms +\| \d", result.stdout)
     logged = compared_rows(result.stdout, "The cost of logging")
     assert logged >= {"Append", "`recover`, new events", START, *EFFECTS}
     assert re.search(r"`recover`, new events +\| 1 +\| \d", result.stdout)
@@ -66,6 +69,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     assert result.returncode == 0, result.stderr
     assert compared_rows(result.stdout, "without INFO lines") >= {"Append", *EFFECTS}
     assert compared_rows(result.stdout, "Equal work") == {START, *EFFECTS}
+    assert compared_rows(result.stdout, "An ordered backlog") == {"`concurrency=1`", "`concurrency=2`"}
 
 
 def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp_path: Path) -> None:
@@ -80,6 +84,23 @@ def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp
 
     assert counts_during_effects == [1, 3]
     assert count_records() == 4
+
+
+def test_peer_with_equal_work_commits_an_outcome_only_with_the_next_intent(tmp_path: Path) -> None:
+    refuse_third_record = """
+        CREATE TRIGGER refuse BEFORE INSERT ON stored_events WHEN (SELECT count(*) FROM stored_events) = 2
+        BEGIN SELECT RAISE(ABORT, 'second intent'); END
+    """
+    with (
+        closing(open_store("eventsourcing with intents", str(tmp_path))) as store,
+        closing(sqlite3.connect(tmp_path / "effects.db")) as database,
+    ):
+        database.execute(refuse_third_record)
+        store.append("orders", ["first", "second"], 0)
+        with pytest.raises(IntegrityError, match="second intent"):
+            store.send_new(lambda _: None)
+
+        assert database.execute("SELECT count(*) FROM stored_events").fetchall() == [(1,)]
 
 
 def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
