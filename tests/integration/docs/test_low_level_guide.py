@@ -120,7 +120,7 @@ except RuntimeError:
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "0 {}\n"
 
 
-def test_server_and_worker_end_if_a_consumer_raises(capfd: pytest.CaptureFixture[str]) -> None:
+def test_server_ends_if_a_consumer_raises(capfd: pytest.CaptureFixture[str]) -> None:
     with journal.open("bank.journal") as j:
         with serve("server:api") as (server, client):
             client.get("/balances")
@@ -128,19 +128,12 @@ def test_server_and_worker_end_if_a_consumer_raises(capfd: pytest.CaptureFixture
             assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
         assert "consumer_ended" in capfd.readouterr().err
 
-        with python("worker.py") as worker:
-            j.wait_for_cursor("receipts", 0, timeout=WAIT_SECONDS)
-            j.delete_cursor("receipts")
-            assert worker.wait(WAIT_SECONDS) == 1
-        assert "consumer_ended" in capfd.readouterr().err
 
-
-@pytest.mark.parametrize("program", [["worker.py"], GUNICORN], ids=["script", "gunicorn"])
-def test_worker_finishes_its_running_effect_on_sigterm(program: list[str]) -> None:
+def test_worker_finishes_its_running_effect_on_sigterm() -> None:
     extend("payments.py", "mailer.seconds = 0.5\n")
     mailer = FakeProvider("mail.db")
 
-    with journal.open("bank.journal") as j, python(*program) as worker:
+    with journal.open("bank.journal") as j, python(*GUNICORN) as worker:
         j.append("ann", {"type": "paid", "cents": 5}, op_id="1")
         wait_until(mailer.history)
         worker.terminate()

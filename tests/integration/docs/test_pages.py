@@ -1,5 +1,6 @@
 """Check the examples, paths and commands in the documentation."""
 
+import contextlib
 import os
 import pathlib
 import re
@@ -20,6 +21,8 @@ SHOWN = {"bash", "text", "toml", "mermaid", "json", "sql", "yaml"}
 PAGES_TO_RUN = [
     page for page in PAGES if any(block.language in RUNNABLE and not block.no_run for block in read_blocks(page))
 ]
+# Each tutorial uses the files of the earlier ones.
+TUTORIALS = [ROOT / f"docs/start/{name}.md" for name in ("recover", "commands", "fastapi")]
 
 
 def uses(page: pathlib.Path, text: str) -> bool:
@@ -48,6 +51,10 @@ def test_page_examples_print_documented_output(
     python = django_6_python() if uses(page, "django.tasks") else sys.executable
     bin_directory = pathlib.Path(python).parent
     path = os.pathsep.join([str(bin_directory), os.environ["PATH"]])
+    if page in TUTORIALS:
+        with contextlib.chdir(tmp_path):
+            for earlier in TUTORIALS[: TUTORIALS.index(page)]:
+                pages.write_files(earlier)
 
     done = subprocess.run(
         [python, "-W", "error", pages.__file__, page],

@@ -109,6 +109,15 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
     assert len(set(endpoints.keys["bob"])) == 2
 
 
+def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
+    with python("sender.py") as sender, journal.open("hooks.journal") as j:
+        wait_until(lambda: endpoints.accepted)
+        j.delete_cursor("deliver/ann")
+
+        assert sender.wait(WAIT_SECONDS) == 1
+    assert "consumer_ended" in Path("sender.log").read_text(encoding="utf-8")
+
+
 def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints: Endpoints) -> None:
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted and endpoints.keys["bob"])
