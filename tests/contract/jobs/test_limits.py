@@ -14,19 +14,13 @@ from journal._core.jobs.limits import permits
 from journal.admin import Admin
 from journal.app.worker import services
 from journal.errors import LimitExceededError
+from tests.contract.jobs.limits import LIMITED, seconds
 from tests.support.apps import DAY
 from tests.support.postgres import sql
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, add_handler, record_of, retire_owner, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
-
-LIMITED = ("waiting", "limit")
-
-
-def seconds(site: Site) -> int:
-    """Return the seconds since the start of the clock."""
-    return site.clock() // 10**9 - 1_767_225_600
 
 
 def calling(site: Site, kind: str, body: Any, *operations: Any, **options: Any) -> list[Any]:

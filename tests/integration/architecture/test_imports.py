@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+import re
 import subprocess
 import sys
 
@@ -9,6 +10,7 @@ import pytest
 
 import journal
 import recovery
+from tests.conftest import ROOT
 
 
 def test_every_module_can_be_imported() -> None:
@@ -40,3 +42,11 @@ def test_importing_journal_loads_no_optional_modules() -> None:
 )
 def test_names_that_are_imported_late_behave_like_the_others(program: str) -> None:
     subprocess.run([sys.executable, "-c", f"import journal; {program}"], check=True)
+
+
+def test_no_module_imports_a_test_module() -> None:
+    statement = re.compile(r"^ *(from|import) (tests\b|\.).*\btest_\w+", re.MULTILINE)
+
+    importers = [path for path in (ROOT / "tests").rglob("*.py") if statement.search(path.read_text(encoding="utf-8"))]
+
+    assert importers == []

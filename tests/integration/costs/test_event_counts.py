@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import functools
-import inspect
 import itertools
 import operator
 import queue
@@ -23,9 +22,8 @@ import pytest
 import journal
 from journal import Committed, Intent, Reducer
 from journal.admin import Admin
+from tests.integration.costs.calls import opened, receipt
 from tests.support.threads import BackgroundCall
-
-Call = Callable[..., Any]
 
 
 @dataclass
@@ -39,31 +37,6 @@ class Note:
 
 
 COUNTER = Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int)
-
-
-def receipt(event: Committed) -> list[Intent]:
-    return [Intent(event.effect_key("receipt"), lambda: "sent")]
-
-
-@contextlib.contextmanager
-def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
-    """Yield a function that calls a method of a `Journal` or an `AsyncJournal`, and collects what `read` yields."""
-
-    async def complete(result: Any) -> Any:
-        return await result if inspect.isawaitable(result) else [item async for item in result]
-
-    def call(method: str, *arguments: Any, **keywords: Any) -> Any:
-        result = getattr(j, method)(*arguments, **keywords)
-        if is_async:
-            return runner.run(complete(result))
-        return list(result) if method == "read" else result
-
-    with asyncio.Runner() as runner:
-        j = runner.run(complete(journal.open_async(url, **options))) if is_async else journal.open(url, **options)
-        try:
-            yield call
-        finally:
-            call("close")
 
 
 @pytest.mark.parametrize("is_async", [False, True])

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from tests.integration.costs.test_event_counts import opened, receipt
+from tests.integration.costs.calls import opened, receipt
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.integration.costs.test_event_counts import Call, opened, receipt
+from tests.integration.costs.calls import Call, opened, receipt
 
 
 def with_name(call: Call) -> int:

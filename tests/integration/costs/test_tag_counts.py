@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Tag, Transaction
-from tests.integration.costs.test_event_counts import opened
+from tests.integration.costs.calls import opened
 
 
 @dataclass

@@ -27,7 +27,7 @@ from journal import App, EffectUnresolvedError, JournalError, NotPerformed, Retr
 from journal.contrib import http, smtp
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock, fast_forward
-from tests.integration.observation.test_opentelemetry import Telemetry
+from tests.integration.observation.telemetry import Telemetry
 from tests.integration.ui.support import mounted
 from tests.support import cli
 from tests.support.postgres import free_port

@@ -15,7 +15,7 @@ from journal._format.job_index import LIMITS, count_key
 from journal._format.records import AT_MOST_ONCE, INTENT, StoredEffectEvent
 from journal._store import STEPS, Conflict, Decision, Reader, Receipt, SpaceClass, Write
 from journal.errors import JournalClosedError, JournalUnavailableError
-from tests.store.postgres.test_protocol import Network, commit, network, step
+from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.postgres import sql
 
 __all__ = ["network"]

@@ -15,7 +15,7 @@ from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerform
 from journal._codec.keys import encode_key
 from journal._core.effects.late_records import commit_decision
 from journal._format.chain import chain, first_link
-from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StepRecord, StoredEffectEvent
+from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
 from journal._runtime.handle import import_postgres
 from journal._store import (
     CURSORS,
@@ -34,45 +34,16 @@ from journal._store import (
 from journal._support import processes
 from journal.admin import Admin
 from journal.errors import JournalUnavailableError
+from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.mailer import Mailer
 from tests.support.postgres import sql
 from tests.support.stubs import Stub, unused
 from tests.support.threads import BackgroundCall
 
+__all__ = ["network"]
+
 Open = Callable[..., Any]
-
-
-class Network:
-    """Counts statements. `faults` has the fate of the next ones: "request" or "reply" is lost, or `None`."""
-
-    def __init__(self) -> None:
-        self.count = 0
-        self.faults: list[str | None] = []
-
-    def round_trips(self, function: Callable[[], object]) -> int:
-        before = self.count
-        function()
-        return self.count - before
-
-
-@pytest.fixture
-def network(monkeypatch: pytest.MonkeyPatch) -> Network:
-    client, network = import_postgres("client"), Network()
-    execute = client.Connection.execute
-
-    def intercept(*arguments: Any) -> Any:
-        if threading.current_thread() is not threading.main_thread():
-            return execute(*arguments)
-        network.count += 1
-        fault = network.faults.pop(0) if network.faults else None
-        reply = None if fault == "request" else execute(*arguments)
-        if fault:
-            raise client.StatementError(client.CONNECTION_LOST, f"the {fault} was lost")
-        return reply
-
-    monkeypatch.setattr(client.Connection, "execute", intercept)
-    return network
 
 
 @pytest.fixture
@@ -105,17 +76,6 @@ def test_round_trips_of_a_job(postgres_url: str, network: Network) -> None:
 
         assert network.round_trips(lambda: mailer.submit("b")) == 1
         assert network.round_trips(job.result) == 2  # the operation and the job
-
-
-def commit(j: Journal, *requests: Write | Decision) -> list[Any]:
-    j._handle.group.commit(batch := [Pending(request) for request in requests])
-    return [pending.result for pending in batch]
-
-
-def step(name: str, **fields: Any) -> Write:
-    """Return a write that conflicts if it is repeated."""
-    key = encode_key(name)
-    return Write({STEPS + key: 0, CURSORS + b"shared": 0}, [StepRecord(key, 1, b"1")], **fields)
 
 
 @pytest.mark.parametrize("faults, round_trips", [([], 1), (["request"], 2), (["reply"], 2)])
