@@ -14,6 +14,9 @@ _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
 _SHARED_SECTION = re.compile(rf"^## Shared options\n.*?{_END}", re.DOTALL | re.MULTILINE)
 _SHARED_OPTIONS = {
+    "--all",
+    "--at",
+    "--dry-run",
     "--actor",
     "--log",
     "--handler",

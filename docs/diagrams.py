@@ -3,11 +3,10 @@
 import itertools
 import pathlib
 import re
-from typing import get_args
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from journal._core.jobs.model import states
-from journal._format.records import STATUSES, Guarantee, Phase, Place
+from journal._format.records import STATUSES, Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"
@@ -22,17 +21,6 @@ def job_diagram() -> list[str]:
         if events := [event for event, changes in states.TRANSITIONS.items() if changes.get(before) == after]:
             lines.append(f"    {before} --> {after}: {', '.join(events)}")
     return [*lines, "```"]
-
-
-def job_moves() -> list[str]:
-    """Return a table of the events that keep a job's status."""
-    rows: list[list[str | None]] = []
-    for event, places in states.MOVES.items():
-        if set(places) == set(get_args(Place)):
-            rows.append([event, "any", "the same"])
-        else:
-            rows += [[event, before, after] for before, after in places.items()]
-    return table(["Event", "Place before", "Place after"], rows)
 
 
 def diagram(guarantee: Guarantee) -> list[str]:
@@ -84,7 +72,6 @@ def renew(text: str) -> str:
     """Replace the generated parts of the page."""
     parts = {
         "jobs": job_diagram(),
-        "moves": job_moves(),
         "at most once": diagram(Guarantee.AT_MOST_ONCE),
         "idempotent": diagram(Guarantee.IDEMPOTENT),
         "calls": calls(),
