@@ -231,6 +231,8 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "rebuild",
             "skip",
             "store confirm-restored",
+            "store start-mirror",  # tests/cli/test_mirror.py runs these two beside an open journal.
+            "store stop-mirror",
             *need_an_app,
             *need_exclusive_access,
         }

@@ -7,7 +7,7 @@ import os
 import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from journal import _store
 from journal._storage.lmdb import owners
@@ -17,6 +17,9 @@ from journal._storage.lmdb.mirror.format import Changes, Frame, Mark, MirrorFile
 from journal._storage.lmdb.reader import Snapshot
 from journal.errors import CorruptRecordError, JournalBusyError
 from journal.values import Finding
+
+_TRANSACTION_ROWS: Final = 2_048
+"""Each row can change another page, and LMDB keeps the changed pages of a transaction in memory."""
 
 
 def verify(directory: str) -> Iterator[Finding]:
@@ -84,11 +87,14 @@ def _replay(mirror: MirrorFiles, older: Mark, last: Mark) -> Iterator[Frame]:
 def _fill(frames: Iterator[Frame], file: BinaryIO) -> None:
     with open_private(file.name) as copy:
         for changes, mark in _merge(frames):
-            copy.write(setting.redo, changes, mark)
+            keys = sorted(changes)
+            for start in range(0, len(keys), _TRANSACTION_ROWS):
+                rows = {key: changes[key] for key in keys[start : start + _TRANSACTION_ROWS]}
+                copy.write(setting.redo, rows, mark)
 
 
 def _merge(frames: Iterator[Frame]) -> Iterator[tuple[Changes, Mark]]:
-    """Yield the changes of as many frames as should share a transaction, with the mark of the last one."""
+    """Yield the combined changes of several frames at a time, with the mark of the last one."""
     changes: Changes = {}
     size = 0
     for frame in frames:
