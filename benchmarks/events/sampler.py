@@ -124,7 +124,8 @@ def _recover(location: str) -> Samples:
         return "receipt"
 
     def intents(committed: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda: None)]
+        # Version 1.0.0rc3, which can be the baseline, passes an argument to the lookup.
+        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda *_: None)]
 
     def recover(cursor: int) -> int:
         sent.clear()
