@@ -65,7 +65,7 @@ def test_price_of_a_mirror_matches() -> None:
 def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
     alone, shared = (float(figure(row[-1])) for row in saved("mirror", "The price of a mirror"))
 
-    assert f"Five seconds gave {alone} and {shared}." in prose(COMPARISON)
+    assert f"five seconds for each case gave {alone} and {shared}." in prose(COMPARISON)
 
 
 def test_delays_of_whole_requests_match() -> None:
