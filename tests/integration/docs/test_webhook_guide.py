@@ -1,10 +1,12 @@
 """Run the sender of the guide to webhooks as a process, against real HTTP servers."""
 
+import contextlib
 import json
 import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -47,6 +49,11 @@ class Receiver(BaseHTTPRequestHandler):
         self.server.keys[tenant].append(self.headers["Idempotency-Key"])
         if status == HTTPStatus.OK:
             self.server.accepted.append((tenant, body["shipped"]))
+        if status == HTTPStatus.PROCESSING:  # The answer never ends, but no read of it times out.
+            with contextlib.suppress(ConnectionError):
+                while self.wfile.write(b"H"):
+                    time.sleep(0.02)
+            return
         self.send_response(status)
         self.end_headers()
 
@@ -107,6 +114,15 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
 
     assert endpoints.accepted == [("ann", "order-2"), ("bob", "order-1"), ("bob", "order-3")]
     assert len(set(endpoints.keys["bob"])) == 2
+
+
+def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: Endpoints) -> None:
+    endpoints.statuses["bob"] = HTTPStatus.PROCESSING
+    edit("deliveries.py", "timeout(10)", "timeout(0.5)")
+
+    with python("sender.py") as sender:
+        wait_until(lambda: len(endpoints.keys["bob"]) > 1)
+        stop(sender)
 
 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
