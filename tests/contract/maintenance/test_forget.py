@@ -364,6 +364,29 @@ def test_refusal_keeps_its_event_until_it_is_given_up(j: Journal, clock: Clock, 
     assert forget(j, past_refusals=not is_dismissed).events == 1
 
 
+def test_refusal_from_before_recover_had_a_name_can_be_dismissed(j: Journal, clock: Clock) -> None:
+    event = add(j)
+    send(j, DeclinedError(), name=0)
+    send(j)
+    clock.advance(LONGER)
+    assert "dismiss it" in why_kept(j)
+
+    Admin(j).dismiss_event("mailer", event.position, **BY)
+
+    assert forget(j).events == 1
+
+
+@pytest.mark.parametrize("other", [0, "billing"])
+def test_dismissal_does_not_give_up_the_refusal_of_another_reader(j: Journal, clock: Clock, other: str | int) -> None:
+    event = add(j)
+    send(j, DeclinedError())
+    Admin(j).dismiss_event("mailer", event.position, **BY)
+    send(j, DeclinedError(), name=other, key="charge")
+    clock.advance(LONGER)
+
+    assert "'charge' was refused" in why_kept(j)
+
+
 def test_effect_that_ended_within_the_period_keeps_its_event(j: Journal, old: Committed) -> None:
     accept(j, old.effect_key("remind"))
 
