@@ -20,8 +20,6 @@ from tests.support.threads import BackgroundCall
 
 each_style = pytest.mark.parametrize("style", ["plain", "coroutine", "awaitable"])
 
-Spawn = Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]]
-
 
 def spawn(coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
     return asyncio.get_running_loop().create_task(coroutine)
