@@ -9,4 +9,7 @@ redaction                formats exceptions without their secrets, and escapes u
 variables                sets a context variable for a block
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
+exports                  shows public names under the module from which programs import them
+databases                one interface to the transactions of each database library
+django_connections       distinguishes the Django connections of a caller from those of the library
 """
