@@ -34,7 +34,7 @@ class Effects(Follower[UUID]):
         self, leader_name: str, notifications: Iterable[Notification]
     ) -> list[ProcessingJob[UUID]]:
         """Decode a page of events, and commit the intent of the first."""
-        jobs = super().convert_notifications(leader_name, notifications)
+        jobs: list[Any] = super().convert_notifications(leader_name, notifications)
         self._unsent = deque(event for event, _ in jobs)
         if self._unsent:
             # This raises IntegrityError if an earlier attempt was interrupted, so no read is needed.
