@@ -47,6 +47,14 @@ class Fixture:
         directory.mkdir()
         (directory / "data.mdb").write_bytes(self.read("data.mdb"))
 
+    def unpack_mirror(self, directory: Path) -> None:
+        """Put the files of the journal's mirror into a directory, if it has one."""
+        with ZipFile(archive_path(self.release, self.store)) as archive:
+            for member in archive.namelist():
+                if member.startswith(f"{self.name}/mirror."):
+                    directory.mkdir(exist_ok=True)
+                    (directory / Path(member).name).write_bytes(archive.read(member))
+
     def load(self, location: str, work: Path) -> None:
         """Put the journal at `location`, and the provider's record in `work`. A backup is restored."""
         (work / "provider.jsonl").write_bytes(self.read("provider.jsonl"))
@@ -57,6 +65,7 @@ class Fixture:
             journal.restore(work / "backup", location, clock=clock)
         elif self.store == "lmdb":
             self.unpack(Path(location))
+            self.unpack_mirror(work / "kept")
         else:
             load_dump(self.read("dump.sql"), location)
 

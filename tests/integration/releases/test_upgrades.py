@@ -15,7 +15,10 @@ from tests.integration.releases.edits import EDITS, KEEP_REPEATING, RENAMES, Edi
 from tests.support import cli, models
 from tests.support.releases import RELEASE_NAMES, RELEASES, STORES, Fixture, checksum, fixtures_of, run_program
 
-CHECKSUMS = {"v1.0.0rc3": "b830130a9bc040bbf890d01c3c3228a1914a36eca9e2fddc1748de5ff676cd11"}
+CHECKSUMS = {
+    "v1.0.0rc3": "b830130a9bc040bbf890d01c3c3228a1914a36eca9e2fddc1748de5ff676cd11",
+    "v1.0.0rc4": "82564e066171a70019c22a555531bffab205f84b080b810a9620130231e7c926",
+}
 
 FIXTURES = [
     pytest.param(fixture, id=f"{release}-{fixture.name}-{store}", marks=getattr(pytest.mark, store))

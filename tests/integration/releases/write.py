@@ -44,7 +44,8 @@ def main(release: str, directory: str, *names: str) -> None:
         cluster = postgres.Cluster()
         cluster.start()
         for name in names:
-            for store in STORES:
+            stores = ["lmdb"] if name.startswith("mirror") else STORES
+            for store in stores:
                 write(Fixture(release, name, store), cluster.url, Path(directory, store))
     print(checksum(release))
 
