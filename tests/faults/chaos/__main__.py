@@ -37,7 +37,13 @@ def main() -> int:
         processes = stack.enter_context(ForkServer())
         stack.enter_context(cluster_root())
         with Campaign(
-            processes, directory, options.store, options.seed, asynchronous_failover=is_lossy, load=options.load
+            processes,
+            directory,
+            options.store,
+            options.seed,
+            asynchronous_failover=is_lossy,
+            is_long=not is_lossy,  # The client could not tell a lost notice from a forgotten one.
+            load=options.load,
         ) as campaign:
             campaign.inject_faults(options.seconds)
             violations = campaign.finish()

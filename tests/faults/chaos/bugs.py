@@ -1,11 +1,12 @@
 """Planted bugs, which show that the checks can fail. Each shows up without a kill, because the provider fails too."""
 
+from datetime import timedelta
 from typing import Any, Final
 from unittest import mock
 
 import msgspec
 
-from journal import App, Found, NotPerformed
+from journal import App, Found, Journal, NotPerformed
 from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
 from journal._core.log.tags.reading import TagSelection
@@ -50,6 +51,21 @@ def _with_a_key_of_its_own(real: Any, *arguments: Any, **options: Any) -> Any:
     return real(*arguments, **options)
 
 
+def _overriding(**overrides: Any) -> Any:
+    return lambda real, *arguments, **options: real(*arguments, **options | overrides)
+
+
+LONG_BUGS: Final = {
+    "concurrency keeps no order": Bug(Journal, "recover", _overriding(concurrency=8, ordered_by=None), "sent ahead"),
+    "refusal is forgotten": Bug(
+        Journal,
+        "forget_events",
+        _overriding(past_refusals=True, older_than=timedelta(seconds=0.001)),
+        "forgotten before it was delivered",
+    ),
+}
+"""The bugs that only a long campaign can find."""
+
 BUGS: Final = {
     "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
@@ -71,7 +87,7 @@ BUGS: Final = {
 
 def plant(name: str) -> None:
     """Put a bug into this process."""
-    bug = BUGS[name]
+    bug = (BUGS | LONG_BUGS)[name]
     real = getattr(bug.target, bug.attribute)
 
     def wrapper(*arguments: Any, **options: Any) -> Any:

@@ -6,6 +6,7 @@ seed determines the faults and the load, but not how they interleave.
 
 import contextlib
 import random
+import shutil
 import threading
 import time
 from collections import Counter
@@ -16,12 +17,14 @@ from typing import Final, Self
 
 import msgspec
 
+import journal
 from journal import Committed
 from tests.faults.chaos.archive import Archive
+from tests.faults.chaos.bugs import BUGS
 from tests.faults.chaos.checks import Checks
 from tests.faults.chaos.client import Client
-from tests.faults.chaos.coupons import Redeemed
-from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
+from tests.faults.chaos.coupons import redemptions
+from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
 from tests.faults.crash.support.processes import Processes
@@ -52,7 +55,11 @@ def _wait_for_zero(count_left: Callable[[], int]) -> None:
 
 
 class Campaign:
-    """A context manager, within which the workers and the load run."""
+    """A context manager, within which the workers and the load run.
+
+    A campaign that `is_long` adds what needs more than a few seconds: the concurrent, resent and forgotten events of
+    `notices.py`, and on LMDB a mirror, from which lost journals are restored.
+    """
 
     def __init__(
         self,
@@ -62,6 +69,7 @@ class Campaign:
         seed: int,
         *,
         asynchronous_failover: bool = False,
+        is_long: bool = False,
         workers: int = 3,
         load: float = LOAD,
         bug: str | None = None,
@@ -74,19 +82,22 @@ class Campaign:
         self._is_closing = threading.Event()
         self._server: Server | None = None
         with contextlib.ExitStack() as stack:
-            weights = UNRELIABLE if bug else WEIGHTS  # A planted bug must show within seconds.
+            weights = UNRELIABLE if bug in BUGS else WEIGHTS  # These bugs show only after a failure.
             self._provider = stack.enter_context(contextlib.closing(Provider(self._new_rng(), weights)))
             stack.callback(self._save_records)
             if store == "postgres":
                 self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)
                 stack.callback(self._server.close)
                 self._server.start()
-            site = Site(str(directory / "journal"), self._provider.port, directory)
+            site = Site(str(directory / "journal"), self._provider.port, directory, is_long)
             own_site = site._replace(location=self._server.connect()[1]) if self._server else site
+            self._site = own_site
+            if own_site.mirror:
+                own_site.mirror.mkdir()
             self.client = Client(processes, own_site, self._provider, self.faults, self._new_rng(), load)
             stack.callback(self.client.app.close)
             self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
-            self._archive = Archive(self.client.app.journal, directory / "records.jsonl")
+            self._archive = Archive(self.client.app, directory / "records.jsonl")
             self._archiving = BackgroundCall(self._run_archive)
             self._load = BackgroundCall(self._run_client)
             stack.callback(self._stop_client)
@@ -131,7 +142,7 @@ class Campaign:
     def inject_faults(self, seconds: float, decks: Sequence[Deck] | None = None) -> None:
         """Play each deck of faults in a thread of its own, for `seconds` and until each fault has been injected once.
 
-        By default, each worker and the server have a deck with all of their faults.
+        By default, each worker has a deck with all of its faults, and so has the server or a journal with a mirror.
         """
         pause = min(WORKER_PAUSE_SECONDS_MAX, seconds / 5)
         plans = [(deck, pause) for deck in decks or [worker.faults() for worker in self.workers]]
@@ -140,6 +151,8 @@ class Campaign:
             if self._is_lossy:
                 deck = [self._server.crash, partial(self._lose_history, self._server)]
             plans.append((deck, min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)))
+        if decks is None and self._site.mirror:
+            plans.append(([self.lose_journal], min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)))
         end = time.monotonic() + seconds
         calls = [BackgroundCall(partial(self._play, *plan, end, self._new_rng())) for plan in plans]
         while not all(call.is_done for call in calls):
@@ -175,6 +188,26 @@ class Campaign:
             time.sleep(self._rng.uniform(0, 3))
             self.client.confirm_restore()
 
+    def lose_journal(self) -> None:
+        """Kill all workers, delete the journal, and restore it from its mirror."""
+        app, location, mirror = self.client.app, self._site.location, self._site.mirror
+        assert mirror is not None
+        with contextlib.ExitStack() as stack:
+            for worker in self.workers:
+                stack.enter_context(worker.lock)
+            with self.client.lock, self._archive.lock, self.faults.during(LOST_JOURNAL):
+                for worker in self.workers:
+                    worker.crash()
+                head, events = app.journal.head(), self.client.events()
+                shutil.rmtree(location)
+                app.close()
+                journal.restore(mirror, location, lossless=True)
+                # The mirror can have one more commit, if a worker was killed in it.
+                assert app.journal.head() >= head, "the restore has lost records"
+                assert self.client.events()[: len(events)] == events, "the restore has lost or changed events"
+            for worker in self.workers:
+                worker.replace()
+
     # The outcome
 
     def violations(self, *, is_final: bool = False) -> list[str]:
@@ -204,6 +237,7 @@ class Campaign:
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.unfinished()))
         # The ledger may still need the operator, and the client may still append.
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
+        _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.undelivered()))
         self._stop_client()
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self.client.wait_for_read_model(SETTLE_SECONDS)
@@ -238,7 +272,7 @@ class Campaign:
         timeouts = [event for event in logged if event["event"] == "ledger_timed_out"]
         blocks = [event for event in logged if event["event"] == "ledger_block_left"]
         busy_blocks = sum(checks.was_consuming(event["process"], event["left_at"]) for event in blocks)
-        return {
+        coverage = {
             "ledger's effects": checks.ledger_counts(),
             "timeouts": {"all": len(timeouts), "after an effect": sum(event["ran"] > 0 for event in timeouts)},
             "blocks left": {"all": len(blocks), "during an effect": busy_blocks},
@@ -246,6 +280,11 @@ class Campaign:
             "jobs' refusals": checks.refusal_counts("bill"),
             "shared keys": checks.transfer_counts(),
         }
+        if self._site.is_long:
+            coverage["notices"] = self.client.notices.counts(self.client.app.journal)
+        if self._site.mirror:
+            coverage["mirror"] = {"lost journals": sum(fault.kind == LOST_JOURNAL for fault in self.faults)}
+        return coverage
 
     def _final_violations(self) -> list[str]:
         app = self.client.app
@@ -259,6 +298,8 @@ class Campaign:
         if behind := self._count_unrecovered(self.client.events()):
             found.append(f"the cursor of recover is {behind} events before the end")
         found += [f"verify found {finding}" for finding in app.journal.verify(deep=True)]
+        if self._site.mirror:
+            found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]
         if not self._is_lossy and app.journal.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in read_lines(self._directory / "events.jsonl"):
@@ -279,7 +320,7 @@ class Campaign:
         behind = self._count_unrecovered(self.client.events())
         children = sum(key.endswith("/ship") for key in deliveries)
         causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
-        redeemed = self.client.app.journal.read(types=Redeemed)
+        redeemed = redemptions(self.client.app.journal)
         lines = {
             "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
             "still stored": sum(1 for _ in self.client.app.jobs()),
@@ -287,13 +328,14 @@ class Campaign:
             "releases": self.faults.release() + 1,
             "pauses": dict(Counter(pause.kind for pause in self.client.pauses)),
             "sweeps": sum(key.endswith("/end") for key in deliveries),
-            "events": sum(1 for _ in self.client.app.journal.read()),
+            "events": len(self.client.events()),
             "coupons by winner": dict(Counter(event.data.id.rpartition("-")[2] for event in redeemed)),
             "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
             **self.coverage(),
             "ledger's backlog": behind,
             "stops of recover": dict(stops),
+            "overtaken recovers": events["ledger_overtaken"],
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
             "limits were full": self._checks().times_full(),

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from journal import Committed
 from journal.values import EffectRecord
-from tests.faults.chaos import ledger, service
+from tests.faults.chaos import ledger, notices, service
 from tests.faults.chaos.client import Client, Expectation
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import DEBIT, Entry
@@ -224,7 +224,7 @@ class Checks:
         throttled: dict[str, Entry] = {}
         pausable = ("ship", "stamp", "issue")  # The last two share a limit.
         # A call of `recover` that is already running does not know another one's delay.
-        exempt = (*pausable, ledger.ENROL, ledger.POST, ledger.TRANSFER)
+        exempt = (*pausable, ledger.ENROL, ledger.POST, ledger.TRANSFER, notices.NOTIFY)
         for entry in self._entries:
             request = entry.request
             earlier = throttled.pop(request.key, None)

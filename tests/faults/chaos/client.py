@@ -24,7 +24,7 @@ from journal.errors import (
     JournalUnavailableError,
 )
 from journal.values import EffectRecord, JobInfo, LogEntry
-from tests.faults.chaos import coupons, ledger, purchases, service
+from tests.faults.chaos import coupons, ledger, notices, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import DEBIT, Provider
 from tests.faults.chaos.service import Service, Site
@@ -36,6 +36,8 @@ T = TypeVar("T")
 
 REFUSAL: Final = "a refusal followed a charge"
 POLL_SECONDS: Final = 1
+RESEND_SECONDS_MAX: Final = 3 * notices.PERIOD.total_seconds()
+"""The longest absence of the operator. Some refusals must become old enough to be forgotten."""
 REPORT_SECONDS: Final = 5
 """How long a worker without faults may take to record an outcome that it knows. A later kill is no excuse."""
 
@@ -110,7 +112,8 @@ class Client:
         self._processes = processes
         self._service = Service(site)
         self.app = self._service.app
-        self._admin = Admin(self.app.journal)
+        self.notices = notices.Notices(provider)
+        self.app.journal.head()  # Opening the journal starts the schedule, which must precede the first expected tick.
         self._next_tick = math.floor(time.time()) + 1
         self._numbers = itertools.count()
         self._requests: list[tuple[Expectation, Callable[[], object]]] = []
@@ -121,6 +124,13 @@ class Client:
         if load:
             self._agenda.enter(0, 0, self._purchases)  # Even the shortest run has events.
             self._agenda.enter(0, 0, self._submit_next)
+        if site.is_long:
+            self._agenda.enter(0, 0, self._notices)
+            self._agenda.enter(0, 0, self._resend)
+
+    @property
+    def _admin(self) -> Admin:
+        return Admin(self.app.journal)  # The app has a new handle after the loss of its journal.
 
     def run_due(self) -> None:
         with self.lock:
@@ -139,6 +149,8 @@ class Client:
             self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
             self._deck += [self._posters, self._purchases, self._rebuild, self._bill]
+            if self._site.is_long:
+                self._deck.append(self._notices)
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -187,6 +199,11 @@ class Client:
 
     def _place(self, name: str) -> None:
         self.app.journal.execute(purchases.place, name, key=name)
+
+    def _notices(self) -> None:
+        """Append two events to each of two streams, so that some may run at once and others may not."""
+        for stream in self._rng.sample(notices.STREAMS, 2) * 2:
+            patiently(partial(self.notices.append, self.app.journal, stream, time.time()))
 
     def _order(self) -> None:
         self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))
@@ -332,16 +349,18 @@ class Client:
             job.status, job.receipts = info.status, info.result or {}
 
     def event_violations(self, *, is_final: bool = False) -> list[str]:
-        """Check the events and the read model. Hold `lock`."""
+        """Check the events, the read model and the notices. Hold `lock`."""
         check = partial(purchases.violations, self.app.journal, self._site.directory, is_final=is_final)
-        return self._found_before_rebuilds + patiently(lambda: list(check()))
+        check_notices = partial(self.notices.violations, self.app.journal, is_final=is_final)
+        return self._found_before_rebuilds + patiently(lambda: [*check(), *check_notices()])
 
     def wait_for_read_model(self, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):  # The final check reports the missing events.
             patiently(partial(self._service.read_model.wait, timeout=seconds))
 
     def events(self) -> list[Committed]:
-        return patiently(lambda: list(self.app.journal.read()))
+        """Return all events but the notices."""
+        return patiently(partial(notices.other_events, self.app.journal))
 
     def ledger_cursor(self) -> int:
         return patiently(partial(self.app.journal.cursor, ledger.CURSOR))
@@ -357,6 +376,11 @@ class Client:
         self._found_before_rebuilds = list(dict.fromkeys(self.event_violations()))
         patiently(self._service.read_model.rebuild)
         self.rebuilds += 1
+
+    def _resend(self) -> None:
+        patiently(partial(self.notices.resend, self.app.journal))
+        delay = self._rng.uniform(0, RESEND_SECONDS_MAX) if self.is_submitting else POLL_SECONDS
+        self._agenda.enter(delay, 0, self._resend)
 
     def _pause(self) -> None:
         if self.pauses and self.pauses[-1].ended_at == math.inf:

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from journal import Journal, Refused, Tag, Transaction
+from journal import Committed, Journal, Refused, Tag, Transaction
+from tests.faults.chaos import notices
 
 
 @dataclass
@@ -22,7 +23,7 @@ class NoCouponLeft(Refused):
     """Raised if all coupons of a group have been redeemed."""
 
 
-BY_CODE: Final = Tag("coupon", Redeemed, lambda event: event.code)
+BY_CODE: Final = Tag("coupon", Redeemed, lambda event: event.code, past_compacted=[notices.PREFIX])
 
 
 def codes_of(name: str) -> tuple[str, str]:
@@ -46,10 +47,15 @@ def redeem_first(journal: Journal, name: str) -> None:
     journal.append(f"coupons-{name}", Redeemed(name, code), op_id=name)
 
 
+def redemptions(journal: Journal) -> list[Committed[Redeemed]]:
+    """Read the events without the tag."""
+    return [event for event in notices.other_events(journal) if isinstance(event.data, Redeemed)]
+
+
 def violations(journal: Journal, *, is_final: bool = False) -> Iterator[str]:
     """Check that each coupon has one event, and that the tag finds it."""
     holders = defaultdict(list)
-    for event in journal.read(types=Redeemed):
+    for event in redemptions(journal):
         holders[event.data.code].append(event.data.id)
     for code, names in holders.items():
         if len(names) > 1:

@@ -6,9 +6,11 @@ import os
 import random
 import shutil
 import signal
+import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import journal
@@ -20,6 +22,7 @@ from tests.support.postgres import Cluster, sql
 
 DURATION_SECONDS_MAX: Final = 2.5 * SILENCE
 LOSSY: Final = "asynchronous failover"
+LOST_JOURNAL: Final = "lost journal"
 
 
 @dataclass
@@ -153,11 +156,18 @@ class Worker:
         self._rng = rng
         self._bug = bug
         self._host = ""
+        self.lock = threading.Lock()  # held during each of `faults`
         self._start()
 
     def faults(self) -> list[Callable[[], None]]:
         faults = [self.kill, self.terminate, self.suspend]
-        return faults if self._proxy is None else [*faults, self.hold_packets, self.refuse_connections]
+        if self._proxy is not None:
+            faults += [self.hold_packets, self.refuse_connections]
+        return [partial(self._inject, fault) for fault in faults]
+
+    def _inject(self, fault: Callable[[], None]) -> None:
+        with self.lock:
+            fault()
 
     def _start(self) -> None:
         # On the same host, the new process can see that the old one is dead. Other hosts only notice its silence.
@@ -166,7 +176,7 @@ class Worker:
         self._process = self._processes.start(work, self._site, self._host, self._faults.release(), self._bug)
         self._process.receive()
 
-    def _replace(self) -> None:
+    def replace(self) -> None:
         self._processes.release(self._process)
         time.sleep(self._rng.uniform(0, 0.5))
         self._start()
@@ -189,15 +199,19 @@ class Worker:
         self._process.value()
 
     def kill(self) -> None:
+        self.crash()
+        self.replace()
+
+    def crash(self) -> None:
+        """Kill the process without replacing it."""
         self.check()
         with self._faults.during("SIGKILL", self._process.pid):
             assert self._process.kill() == KILLED
-        self._replace()
 
     def terminate(self) -> None:
         with self._faults.during("SIGTERM", self._process.pid):
             self.shut_down()
-        self._replace()
+        self.replace()
 
     def suspend(self) -> None:
         self.check()

@@ -10,7 +10,8 @@ from functools import partial
 from typing import Any, Final
 
 from journal import App, Committed, Intent, Retry
-from journal.errors import JournalBusyError, JournalClosedError, JournalUnavailableError
+from journal.errors import CompactedCursorError, JournalBusyError, JournalClosedError, JournalUnavailableError
+from tests.faults.chaos import notices
 from tests.faults.chaos.provider import DEBIT, DeclinedError
 from tests.faults.chaos.purchases import Placed
 
@@ -32,6 +33,14 @@ POLL_SECONDS_MAX: Final = 1
 TIMEOUT_SECONDS: Final = (0.2, 0.6, 1)
 """Most should pass during an event. On a busy machine, the shortest can pass before the first one."""
 BLOCK_SECONDS_MAX: Final = 1
+CONCURRENCY: Final[tuple[dict[str, Any], ...]] = (
+    {},
+    {"concurrency": 4},
+    {"concurrency": 4, "ordered_by": lambda event: event.stream},
+)
+"""The options from which each call of a long campaign chooses."""
+FORGETTING_SHARE: Final = 0.3
+"""The share of those calls that `forget_events` follows."""
 RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
 
 
@@ -41,7 +50,7 @@ def key_of(event: Committed, action: str) -> str:
 
 
 def effects_of(event: Committed) -> dict[str, str]:
-    """Return the key and the action of each effect that an event must cause, in order."""
+    """Return the key and the action of each effect that an order must cause, in order."""
     if not isinstance(event.data, Placed):
         return {}
     actions = [ENROL, POST, TRANSFER]
@@ -54,13 +63,14 @@ class Ledger:
     """Posts the orders to the provider. The text of each request names the API and the call that have sent it."""
 
     def __init__(
-        self, app: App, send: Callable[..., str], look_up: Callable[[], str], log: Callable[..., None]
+        self, app: App, send: Callable[..., str], look_up: Callable[[], str], log: Callable[..., None], *, is_long: bool
     ) -> None:
         self.is_stopping = threading.Event()
         self._app = app
         self._send = send
         self._look_up = look_up
         self._log = log
+        self._is_long = is_long
 
     def run(self) -> None:
         """Make random calls until `is_stopping` is set. Closing the app ends the last call."""
@@ -68,6 +78,8 @@ class Ledger:
             while not self.is_stopping.is_set():
                 try:
                     self._make_call(runner)
+                    if self._is_long and random.random() < FORGETTING_SHARE:
+                        self._forget()
                 except (JournalUnavailableError, JournalBusyError):
                     pass
                 except Exception as error:
@@ -76,11 +88,18 @@ class Ledger:
                         self._log("ledger_failed", error=traceback.format_exc())
                 self.is_stopping.wait(random.uniform(0, POLL_SECONDS_MAX))
 
+    def _forget(self) -> None:
+        journal = self._app.journal
+        if journal.cursor(CURSOR):  # Until the ledger has a cursor, nothing keeps the notices for it.
+            journal.forget_events(notices.PREFIX, older_than=notices.PERIOD, past_read_models=True)
+
     def _make_call(self, runner: asyncio.Runner) -> None:
         api = random.choice(APIS)
         (call,) = random.choices(list(CALLS), list(CALLS.values()))
         # Without `stream`, the calls also pass over the records of jobs, which retention deletes meanwhile.
         options: dict[str, Any] = {"intents": partial(self._intents, api, call), "start": "beginning"}
+        if self._is_long:
+            options |= random.choice(CONCURRENCY)
         if call == "consumer":
             left_at = self._consume(options) if api == "sync" else runner.run(self._consume_async(options))
             self._log("ledger_block_left", left_at=left_at)
@@ -89,10 +108,16 @@ class Ledger:
         options["max_sleep"] = MAX_SLEEP
         if call == "recover with timeout":
             options["timeout"] = random.choice(TIMEOUT_SECONDS)
-        if api == "sync":
-            settled = self._app.journal.recover(CURSOR, **options)
-        else:
-            settled = runner.run(self._app.journal_async.recover(CURSOR, **options))
+        try:
+            if api == "sync":
+                settled = self._app.journal.recover(CURSOR, **options)
+            else:
+                settled = runner.run(self._app.journal_async.recover(CURSOR, **options))
+        except CompactedCursorError:
+            if not self._is_long:
+                raise
+            self._log("ledger_overtaken")  # Other workers have sent and forgotten a notice meanwhile.
+            return
         if settled.stopped is not None and settled.stopped.reason == "timeout":
             self._log("ledger_timed_out", ran=settled.ran)
 
@@ -116,11 +141,12 @@ class Ledger:
     def _intents(self, api: str, call: str, event: Committed) -> list[Intent]:
         reconcile = self._reconcile if api == "sync" else self._reconcile_async
         intents = []
-        for key, action in effects_of(event).items():
+        effects = {event.op_id: notices.NOTIFY} if event.stream in notices.STREAMS else effects_of(event)
+        for key, action in effects.items():
             is_idempotent = action in (ENROL, DEBIT)
             send = partial(self._send, action, key, f"{api} {call}", is_idempotent=is_idempotent)
             intent = Intent(
-                event.effect_key(TRANSFER) if action == TRANSFER else key,
+                event.effect_key(action) if action in (TRANSFER, notices.NOTIFY) else key,
                 run=send if api == "sync" else partial(asyncio.to_thread, send),
                 reconcile=None if action == ENROL else reconcile,
                 idempotent="forever" if is_idempotent else False,

@@ -81,6 +81,7 @@ class Provider(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.port = self.server_address[1]
         self.entries: list[Entry] = []
+        self.blocked: set[str] = set()  # the keys to decline
         self._rng = rng
         self._weights = weights
         self._receipts: dict[str, str] = {}
@@ -109,6 +110,8 @@ class Provider(socketserver.ThreadingTCPServer):
             (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
             if time.time() >= request.expires_at:
                 outcome = "too late"
+            elif request.key in self.blocked:
+                outcome = "declined"
             elif request.action == DEBIT:
                 outcome = self._decide_debit(request.key)
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from journal import Committed, Journal, Transaction
-from tests.faults.chaos import coupons
+from tests.faults.chaos import coupons, notices
 from tests.support import stock
 
 ORDERS: Final = "orders"
@@ -43,10 +43,15 @@ def connect(directory: Path) -> sqlite3.Connection:
     return db
 
 
+def apply_event(db: sqlite3.Connection, event: Committed) -> None:
+    if event.stream not in notices.STREAMS:  # A rebuild would lack the forgotten ones.
+        stock.apply_event(db, event)
+
+
 def apply_unreliably(db: sqlite3.Connection, event: Committed) -> None:
     """Apply an event, and sometimes fail afterwards. Failures grow rarer, so that a long page can succeed."""
-    stock.apply_event(db, event)
-    if random.random() < 0.4 / db.total_changes**2:
+    apply_event(db, event)
+    if db.total_changes and random.random() < 0.4 / db.total_changes**2:
         raise ConnectionError("a passing error")
 
 
@@ -54,9 +59,9 @@ def violations(journal: Journal, directory: Path, *, is_final: bool = False) -> 
     """Check the events and the read model, which may lag unless `is_final` is true."""
     with contextlib.closing(connect(directory)) as db:
         applied = stock.applied_positions(db)
-    moves = list(journal.read(stock.STOCK))
-    events = [*moves, *journal.read(ORDERS), *journal.read(types=coupons.Redeemed)]
-    stored = sorted(event.position for event in events)
+    events = notices.other_events(journal)
+    moves = [event for event in events if event.stream == stock.STOCK]
+    stored = [event.position for event in events]
     if applied != (stored if is_final else stored[: len(applied)]):
         yield f"the read model has the events {applied} instead of {stored}"
 

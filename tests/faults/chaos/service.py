@@ -19,7 +19,7 @@ from journal import App, Cancelled, Committed, JobCancelledError, NotPerformed, 
 from journal._runtime.handle import import_postgres
 from journal.errors import EffectFailedError
 from journal.values import JobInfo
-from tests.faults.chaos import coupons, purchases
+from tests.faults.chaos import coupons, notices, purchases
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.ledger import REACTION, TRANSFER, Ledger, key_of
 from tests.faults.chaos.provider import DEBIT, DeclinedError, Request, ask
@@ -52,7 +52,7 @@ PAUSABLE: Final[tuple[tuple[Literal["handler", "effect"], str], ...]] = (
 PARCELS: Final = 4
 MESSAGES: Final = 3
 INSTALMENTS: Final = 5
-EVENTS: Final = purchases.Placed | purchases.Paid | stock.Moved | coupons.Redeemed
+EVENTS: Final = purchases.Placed | purchases.Paid | stock.Moved | coupons.Redeemed | notices.Noticed
 
 Receipts = dict[str, str]
 """The result of every job: the provider's receipt for each key."""
@@ -64,10 +64,15 @@ class Site(NamedTuple):
     location: str
     provider_port: int
     directory: Path
+    is_long: bool  # See `Campaign`.
 
     @property
     def is_remote(self) -> bool:
         return self.location.startswith("postgresql:")
+
+    @property
+    def mirror(self) -> Path | None:
+        return self.directory / "mirror" if self.is_long and not self.is_remote else None
 
 
 class FileLogger:
@@ -124,6 +129,7 @@ class Service:
         self._release = release
         self.app = App(
             site.location,
+            mirror=site.mirror,
             state=stock.REDUCER,
             events=EVENTS,
             tags=[coupons.BY_CODE],
@@ -139,9 +145,11 @@ class Service:
         self._declare_families()
         self._declare_reactions()
         connect = partial(purchases.connect, site.directory)
-        declare = self.app.read_model(connect, name="positions", reset=stock.RESET, retry=RETRY)
+        declare = self.app.read_model(
+            connect, name="positions", reset=stock.RESET, retry=RETRY, past_compacted=[notices.PREFIX]
+        )
         # The client applies events too, in `rebuild`, which does not retry.
-        self.read_model = declare(purchases.apply_unreliably if is_worker else stock.apply_event)
+        self.read_model = declare(purchases.apply_unreliably if is_worker else purchases.apply_event)
 
     def _handler(self, events: type | None = None, **options: Any) -> Callable[[Callable[..., Any]], Any]:
         def declare(function: Callable[..., Any]) -> Any:
@@ -406,7 +414,7 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
     app = Service(site, release, is_worker=True).app
     app.around_job(partial(note_owner, site, app, set()))
     port = site.provider_port
-    ledger = Ledger(app, partial(send, port), partial(look_up, port), FileLogger(site).error)
+    ledger = Ledger(app, partial(send, port), partial(look_up, port), FileLogger(site).error, is_long=site.is_long)
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         posting = BackgroundCall(ledger.run)
         signal.sigwait([signal.SIGTERM])

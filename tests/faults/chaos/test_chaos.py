@@ -1,11 +1,15 @@
 """Short campaigns. Use `python -m tests.faults.chaos` for a long one."""
 
+import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.faults.chaos.bugs import BUGS
+import journal
+from tests.faults.chaos.bugs import BUGS, LONG_BUGS
 from tests.faults.chaos.campaign import Campaign
+from tests.faults.chaos.notices import Notices
+from tests.faults.chaos.purchases import ORDERS, Placed
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres.audit import eventually
 
@@ -37,3 +41,34 @@ def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processe
 def test_planted_bug_is_found(processes: Processes, tmp_path: Path, bug: str) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1, bug=bug) as campaign:
         eventually(lambda: any(BUGS[bug].violation in violation for violation in campaign.violations()))
+
+
+@pytest.mark.slow(nightly=True)
+@pytest.mark.parametrize("bug", LONG_BUGS)
+def test_planted_bug_is_found_in_the_notices(
+    processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str
+) -> None:
+    monkeypatch.setattr(Notices, "resend", lambda *_: None)  # An operator could come before the deletion.
+    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, bug=bug) as campaign:
+        eventually(lambda: any(LONG_BUGS[bug].violation in violation for violation in campaign.violations()))
+
+
+@pytest.mark.slow(nightly=True)
+def test_restore_from_a_stale_mirror_is_found(
+    processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real_restore = journal.restore
+
+    def restore_stale_copy(mirror: Path, location: str, *, lossless: bool) -> None:
+        if (tmp_path / "stale").exists():
+            shutil.copytree(tmp_path / "stale", mirror, dirs_exist_ok=True)
+        else:
+            shutil.copytree(mirror, tmp_path / "stale")
+        real_restore(mirror, location, lossless=lossless)
+
+    monkeypatch.setattr(journal, "restore", restore_stale_copy)
+    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, load=0) as campaign:
+        campaign.lose_journal()
+        campaign.client.app.journal.append(ORDERS, Placed("lost"), op_id="lost")
+        with pytest.raises(AssertionError, match="the restore has lost"):
+            campaign.lose_journal()

@@ -1,0 +1,152 @@
+"""Events in several streams, which the ledger sends concurrently and forgets. The operator resends refused ones."""
+
+import contextlib
+import itertools
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final, NamedTuple
+
+from journal import Committed, Journal, NotPerformed
+from journal.admin import Admin
+from journal.errors import SequenceConflictError
+from tests.faults.chaos.provider import Entry, Provider
+
+PREFIX: Final = "notices-"
+STREAMS: Final = tuple(f"{PREFIX}{customer}" for customer in ("ann", "bob", "cat"))
+NOTIFY: Final = "notify"
+"""The action of a notice. It has a lookup, and the provider does not deduplicate it."""
+PERIOD: Final = timedelta(seconds=5)
+BLOCKED_EVERY: Final = 5
+"""The provider declines one in this many notices, until the operator resends it."""
+
+
+@dataclass
+class Noticed:
+    id: str
+
+
+class Notice(NamedTuple):
+    """What the client remembers about an event. `position` is 0 if it was forgotten before the client had an answer."""
+
+    stream: str
+    sequence: int
+    position: int
+    created_at: float
+
+    @property
+    def key(self) -> str:
+        return key_of(self.stream, self.sequence)
+
+
+def key_of(stream: str, sequence: int) -> str:
+    """Return the ID of an event, which is also the key by which the provider's record knows its effect."""
+    return f"{stream}/{sequence}"
+
+
+def other_events(journal: Journal) -> list[Committed]:
+    """Return all events but the notices. A read of all streams would raise once one of those is forgotten."""
+    streams = [stream for stream in journal.streams() if stream not in STREAMS]
+    events = [event for stream in streams for event in journal.read(stream)]
+    return sorted(events, key=lambda event: event.position)
+
+
+class Notices:
+    """The client's and the operator's part, and the checks. Each method can be repeated after an outage."""
+
+    def __init__(self, provider: Provider) -> None:
+        self._provider = provider
+        self._stored: list[Notice] = []
+
+    def append(self, journal: Journal, stream: str, created_at: float) -> None:
+        sequence = 1 + sum(notice.stream == stream for notice in self._stored)
+        key = key_of(stream, sequence)
+        if len(self._stored) % BLOCKED_EVERY == 0:
+            self._provider.blocked.add(key)
+        position = 0
+        with contextlib.suppress(SequenceConflictError):  # An earlier try succeeded, and its ID is forgotten.
+            position = journal.append(stream, Noticed(key), op_id=key, expected=sequence - 1).position
+        self._stored.append(Notice(stream, sequence, position, created_at))
+
+    def resend(self, journal: Journal) -> None:
+        """Resend each refused notice, and retry each resend that has failed."""
+        admin = Admin(journal)
+        for record in list(journal.effects(phase="failed")):
+            match record.key, record.reason:
+                case (stream, _, str(key), _), "permanent" if stream in STREAMS:
+                    self._provider.blocked.discard(key)
+                    admin.resolve(
+                        record.key,
+                        NotPerformed("declined"),
+                        actor="operator",
+                        reason="unblocked",
+                        resend=True,
+                        expected_position=record.position,
+                    )
+        for cursor in admin.status().cursors:
+            for skipped in cursor.skipped:
+                if skipped.action == "failed":
+                    admin.retry_consumer(cursor.name, skipped=skipped.position, actor="operator", reason="try again")
+
+    def undelivered(self) -> list[Notice]:
+        delivered = {entry.request.key for entry in self._entries() if entry.receipt}
+        return [notice for notice in self._stored if notice.key not in delivered]
+
+    def violations(self, journal: Journal, *, is_final: bool) -> Iterator[str]:
+        """Check the notices, apart from duplicates."""
+        forgotten = self._forgotten(journal)  # This must be read before the provider's record.
+        for notice in self.undelivered():
+            if notice in forgotten:
+                yield f"{notice.key} was forgotten before it was delivered"
+            elif is_final:
+                yield f"{notice.key} was lost"
+        for notice in forgotten:
+            if time.time() < notice.created_at + PERIOD.total_seconds():
+                yield f"{notice.key} was forgotten within the period"
+        yield from self._order()
+        if is_final:
+            yield from self._remains(journal, forgotten)
+
+    def _order(self) -> Iterator[str]:
+        predecessors = {each.key: key_of(each.stream, each.sequence - 1) for each in self._stored if each.sequence > 1}
+        ended: set[str] = set()
+        for entry in self._entries():
+            key = entry.request.key
+            if key in predecessors and predecessors[key] not in ended:
+                yield f"{key} was sent ahead of {predecessors[key]}"
+            if entry.receipt or entry.outcome == "declined":
+                ended.add(key)
+
+    def _remains(self, journal: Journal, forgotten: set[Notice]) -> Iterator[str]:
+        """Check that the journal has exactly the events and effects of the other notices."""
+        for stream in STREAMS:
+            kept = {notice.key for notice in self._stored if notice.stream == stream and notice not in forgotten}
+            events = {event.op_id for event in journal.read(stream, after=journal.floor(stream))}
+            effects = {record.key[2] for record in journal.effects(prefix=(stream,))}
+            if events != kept or effects != kept:
+                yield f"{stream} has the events {events} and the effects {effects} instead of {kept}"
+
+    def counts(self, journal: Journal) -> dict[str, int]:
+        entries = sorted(self._entries(), key=lambda entry: (entry.request.pid, entry.arrived_at))
+        delivered = {entry.request.key for entry in entries if entry.receipt}
+        declined = {entry.request.key for entry in entries if entry.outcome == "declined"}
+        forgotten = {notice.key for notice in self._forgotten(journal)}
+        overlaps = sum(
+            first.request.pid == second.request.pid and second.arrived_at < first.answered_at
+            for first, second in itertools.pairwise(entries)
+        )
+        return {
+            "delivered": len(delivered),
+            "concurrent in one worker": overlaps,
+            "resent": len(declined & delivered),
+            "forgotten": len(forgotten),
+            "forgotten after a resend": len(declined & forgotten),
+        }
+
+    def _entries(self) -> list[Entry]:
+        return [entry for entry in self._provider.entries if entry.request.action == NOTIFY]
+
+    def _forgotten(self, journal: Journal) -> set[Notice]:
+        floors = {stream: journal.floor(stream) for stream in STREAMS}
+        return {notice for notice in self._stored if notice.position <= floors[notice.stream]}
