@@ -13,6 +13,7 @@ import pytest
 
 pytest_plugins = [
     "journal.testing.plugin",
+    "tests.support.bytecode",
     "tests.support.postgres",
     "tests.support.races",
     "tests.support.mailer",
