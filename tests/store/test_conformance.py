@@ -62,7 +62,8 @@ KEY = b"\x01key"
 @pytest.fixture(params=["memory", "lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
     location: Any = {"memory": ":memory:", "lmdb": tmp_path / "journal"}.get(request.param)
-    with journal.open(location or request.getfixturevalue("postgres_url")) as j:
+    url_fixture = "postgres_url" if request.param == "new-schema" else "empty_postgres_journal"
+    with journal.open(location or request.getfixturevalue(url_fixture)) as j:
         yield j._store
         if j._store.closed_reason is None:
             assert list(j.verify()) == []
@@ -94,6 +95,9 @@ def op_ids(store: Store, stream: str | None, after: int = 0) -> list[str]:
         after = page.through
 
 
+@pytest.mark.parametrize(
+    "store", ["memory", "lmdb", pytest.param("new-schema", marks=pytest.mark.postgres)], indirect=True
+)
 def test_new_store_is_empty(store: Store) -> None:
     assert (store.head(), store.read_log(0, 10), op_ids(store, None)) == (0, [], [])
     assert (store.get([OPEN + KEY]), store.peek(EFFECTS + KEY), store.get([])) == ([None], None, [])

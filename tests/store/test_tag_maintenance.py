@@ -160,7 +160,8 @@ def test_verify_reports_a_row_that_no_version_writes(tmp_path: Path, key: bytes)
 
     write_rows(tmp_path, {key: with_checksum(key, pack_u64(1))})
 
-    assert [finding.table for finding in journal.verify(tmp_path)] == [DATA_TABLES[key[:1]]]
+    with open_tagged(tmp_path, readonly=True) as j:
+        assert [finding.table for finding in j.verify()] == [DATA_TABLES[key[:1]]]
 
 
 def test_logs_cover_the_changes_of_tags(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

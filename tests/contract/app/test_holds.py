@@ -13,7 +13,6 @@ import pytest
 
 from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
 from journal._core.effects.restore import logged_effects
-from journal._core.jobs.changes.batches import BATCH_JOBS
 from journal._core.jobs.running import execution as execution_module
 from journal._core.jobs.services import hold_notices
 from journal._store import HOLD_NOTICES, LOGGED_GROUPS, scan_all
@@ -274,9 +273,10 @@ def test_logged_call_that_is_made_while_a_job_reads_its_hold_does_not_leave_it_p
     assert (place(shop, "new"), shop.sent) == (["completed"], ["ship 7", "mail 7"])
 
 
-def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop) -> None:
+def test_more_jobs_than_a_batch_are_released_and_leave_no_rows(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hold_notices, "BATCH_JOBS", 4)
     lose_shipment(Provider(shop, is_async=False))
-    count = BATCH_JOBS + 2
+    count = 6
     assert place(shop, *map(str, range(count))) == ["parked"] * count
     assert place(shop, "ship") == ["completed"] * (count + 1)
     assert [*scan_all(shop.j._store, HOLD_NOTICES), *scan_all(shop.j._store, LOGGED_GROUPS)] == []
