@@ -411,10 +411,12 @@ class Client:
                 self.interventions.append((key, REFUSAL))
 
     def _charged_and_declined(self, stored_key: object) -> str | None:
-        """Return the provider's key of an effect, if it is a debit that was both carried out and declined."""
+        """Return the provider's key of an effect, if it is a debit or notice that was both carried out and declined."""
         names = [stored_key]
         if isinstance(stored_key, tuple | list) and DEBIT in stored_key:  # One of its parts is the job's ID.
             names = [f"{part}/{DEBIT}" for part in stored_key]
+        elif isinstance(stored_key, tuple | list) and notices.NOTIFY in stored_key:  # A resend has lost its reply.
+            names = list(stored_key)
         entries = [entry for entry in self._provider.entries if entry.request.key in names]
         was_charged = any(entry.receipt for entry in entries)
         was_declined = any(entry.outcome == "declined" for entry in entries)
