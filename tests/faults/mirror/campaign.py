@@ -13,8 +13,8 @@ from pathlib import Path
 import journal
 from journal._storage.lmdb.mirror.format import read_last_mark
 from tests.faults.mirror import crash_points, service
-from tests.faults.mirror.service import POLL_SECONDS, PROCESSES, STREAM
-from tests.faults.mirror.site import Site
+from tests.faults.mirror.service import POLL_SECONDS, STREAM
+from tests.faults.mirror.site import PROCESSES, Site
 from tests.faults.webhooks.campaign import generate
 from tests.faults.webhooks.service import Webhook, requests_of
 from tests.support import cli
@@ -132,9 +132,8 @@ def check_nothing_lost(site: Site) -> None:
 def check_end(site: Site) -> None:
     check_nothing_lost(site)
     expected = {}
-    for slot, count in enumerate(acknowledged(site)):
-        for index in range(count):
-            webhook = site.webhook(slot + PROCESSES * index)
+    for slot in range(PROCESSES):
+        for webhook in site.acknowledged_webhooks(slot):
             expected[webhook["delivery"]] = webhook
     requests = {request for webhook in expected.values() for request in requests_of(webhook)}
     for request in requests:

@@ -12,12 +12,11 @@ import journal
 from journal import App, Committed, Intent, Journal, Reducer, Retry
 from journal.errors import JournalError
 from tests.faults.mirror import crash_points, probes
-from tests.faults.mirror.site import Site
+from tests.faults.mirror.site import PROCESSES, Site
 from tests.faults.webhooks.service import Webhook, requests_of
 from tests.support.stubs import RecordingLogger
 
 STREAM = "webhooks"
-PROCESSES = 3
 POLL_SECONDS = 0.01
 GRACE_SECONDS = 0.02
 BACKLOG_MAX = 30  # The effects would otherwise fall ever further behind the appends.
@@ -107,10 +106,11 @@ def serve_with_app(site: Site, slot: int) -> None:
         while not site.provider.requests(requests_of(earlier.data)[-1]):
             time.sleep(POLL_SECONDS)
 
-    with contextlib.closing(app):
-        with app.worker():
-            store_webhooks(site, app.journal, slot, store, wait_for_backlog)
-        app.recover()
+    with contextlib.closing(app), app.worker():
+        store_webhooks(site, app.journal, slot, store, wait_for_backlog)
+        # `app.recover()` would not do, because it leaves a job that is waiting for its grace period.
+        for webhook in site.acknowledged_webhooks(slot):
+            handle.job(webhook["delivery"]).result()
 
 
 SERVICES = {"recover": serve_with_recover, "app": serve_with_app}

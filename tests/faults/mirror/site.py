@@ -8,6 +8,8 @@ from tests.faults.webhooks.service import Webhook
 from tests.support.counters import Counters
 from tests.support.provider import FileProvider
 
+PROCESSES = 3
+
 
 class Site:
     def __init__(self, directory: Path) -> None:
@@ -33,6 +35,10 @@ class Site:
         webhook: Webhook = json.loads((self._input / str(line)).read_text())
         webhook["delivery"] += f"-{repetition}"
         return webhook
+
+    def acknowledged_webhooks(self, slot: int) -> list[Webhook]:
+        count = self.counters.get(f"acknowledged by {slot}")
+        return [self.webhook(slot + PROCESSES * index) for index in range(count)]
 
     def add_seen(self, event: Committed) -> None:
         """Record that an event was acknowledged or read. Unlike a line, a file's name cannot be cut short by a kill."""
