@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from collections import Counter
 from datetime import timedelta
 from typing import Any
@@ -11,6 +12,8 @@ import pytest
 
 from journal import App, NotPerformed, Retry, RetryAfter
 from journal._core.jobs.limits import permits
+from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.running import blocking
 from journal.admin import Admin
 from journal.app.worker import services
 from journal.errors import LimitExceededError
@@ -253,6 +256,24 @@ def test_async_branches_take_turns_under_a_limit(site: Site, app: App) -> None:
     job = campaign.submit(6, id="a")
     site.run()
     assert job.result(0) <= 2
+
+
+def test_branch_that_waits_for_a_limit_sleeps_between_its_tries(site: Site, app: App) -> None:
+    @app.effect(limit=app.limit("provider", concurrency=1))
+    async def send(number: int) -> None:
+        await asyncio.sleep(4 * POLL_SECONDS)
+
+    @app.handler
+    async def campaign(count: int) -> None:
+        await asyncio.gather(*map(send, range(count)))
+
+    campaign.submit(2, id="a")
+    started_at = time.monotonic()
+    with mock.patch.object(blocking, "block", wraps=blocking.block) as block:
+        assert app.recover().completed == 1
+
+    pauses_max = (time.monotonic() - started_at) / POLL_SECONDS
+    assert 1 <= block.call_count <= pauses_max + 3  # The other branch's progress ends a few pauses early.
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])

@@ -59,7 +59,7 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
             yield from execution.recorder.record(call)
         elif replay.is_poller(open_call):
             yield Block(open_call, POLL_SECONDS)
-            checked = yield from _poll(execution, checked)
+            checked = yield from _poll(execution, open_call, checked)
         else:
             yield Block(open_call)
 
@@ -149,7 +149,7 @@ def _yields_for(execution: Execution, waits: list[Wait]) -> int:
     return min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
 
 
-def _poll(execution: Execution, checked: _Checked) -> Steps[_Checked]:
+def _poll(execution: Execution, poller: OpenCall, checked: _Checked) -> Steps[_Checked]:
     """Wake the blocked calls whose waits may be over, and return what the next poll need not read again."""
     waits = execution.replay.blocked.copy()
     ready: set[bytes] = set()
@@ -172,7 +172,8 @@ def _poll(execution: Execution, checked: _Checked) -> Steps[_Checked]:
             is_over = not ready.isdisjoint(wait.topics) or (wait.due_at is not None and wait.due_at <= now)
         if is_over:
             open_call.may_continue = True
-            open_call.wake()
+            if open_call is not poller:  # It is awake. Waking it would end its next pause, so it would never sleep.
+                open_call.wake()
     return checked
 
 
