@@ -1,7 +1,14 @@
 import logging
+import shutil
 from collections.abc import Iterator
 
 import pytest
+
+
+@pytest.fixture(autouse=True)
+def require_strace() -> None:
+    if shutil.which("strace") is None:
+        pytest.skip("strace is not installed")
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,6 @@
 """Simulated power loss at any point of a workload."""
 
 import re
-import shutil
 import subprocess
 import sys
 
@@ -11,12 +10,6 @@ from tests.faults.powerloss.explore import explore
 from tests.faults.powerloss.workload import FAULTS
 
 IMAGES_MIN = 1_000
-
-
-@pytest.fixture(autouse=True)
-def _strace() -> None:
-    if shutil.which("strace") is None:
-        pytest.skip("strace is not installed")
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 import itertools
 import random
 import re
-import shutil
 
 import pytest
 
@@ -25,11 +24,7 @@ SAMPLE = [
     *(Failure(call, error, 1) for call in CALLS[3:] for error in ERRORS[:2]),
 ]
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.needs("strace"),
-    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("strace")]
 
 
 @pytest.mark.parametrize("failure", dict.fromkeys(SAMPLE), ids=str)

@@ -1,17 +1,12 @@
 """Samples of the power losses and failed system calls of a journal with a mirror."""
 
-import shutil
-
 import pytest
 
 from tests.faults.powerloss.mirror.explore import explore
 from tests.faults.powerloss.mirror.syscall_errors import run_with_failure
 from tests.faults.powerloss.mirror.workload import FAULTS, PHASES
 
-pytestmark = [
-    pytest.mark.needs("strace"),
-    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed"),
-]
+pytestmark = pytest.mark.needs("strace")
 
 
 @pytest.mark.slow
