@@ -16,6 +16,7 @@ from journal.errors import CompactedCursorError, InvalidCompactionError, Journal
 from tests.support import lmdb_files, rows
 from tests.support.service import BY
 from tests.support.stubs import RecordingLogger
+from tests.support.threads import wait_until
 
 Open = Callable[..., Journal]
 
@@ -181,10 +182,11 @@ def test_tags_are_recorded_in_a_full_journal(release: Open) -> None:
         release().compact("user-1", position)
 
 
-def test_busy_journal_opens_and_records_the_tags_later(release: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    def time_out(*_: object) -> None:
-        raise JournalBusyError("journal", None)
+def time_out(*_: object) -> None:
+    raise JournalBusyError("journal", None)
 
+
+def test_busy_journal_opens_and_records_the_tags_later(release: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     position = register(release(), "user-1")
     logger = RecordingLogger()
     with monkeypatch.context() as patch:
@@ -196,6 +198,18 @@ def test_busy_journal_opens_and_records_the_tags_later(release: Open, monkeypatc
         j.compact("user-1", position)
     with pytest.raises(InvalidCompactionError):
         release().compact("user-1", position)
+
+
+@pytest.mark.lmdb
+def test_idle_handle_records_the_tags_that_a_busy_journal_did_not(
+    release: Open, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    release()
+    with monkeypatch.context() as patch:
+        patch.setattr(GroupCommit, "commit_one", time_out)
+        j = release(by_name)
+
+    wait_until(lambda: j.stats().commits == 1)
 
 
 def test_verify_accepts_new_and_behind_tags_without_building_them(release: Open) -> None:

@@ -200,8 +200,7 @@ class Permit:
             if not isinstance(receipt, Receipt):
                 receipt = yield decision
         except BaseException as error:
-            app.ctx.postponed[id(decision)] = decision
-            app.ctx.on_postponed()
+            app.ctx.postpone(decision)
             if not isinstance(error, JournalError):
                 raise
         else:
