@@ -36,7 +36,7 @@ ADVICE: Final = {
     "refused-in-doubt": "The provider refused a retry, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
     "found-after-refusal": "The provider refused an attempt, but the lookup found a result. "
-    "Check whether that is the success of an earlier attempt, or the refused attempt itself.",
+    "Check whether that is the success of an earlier or later attempt, or the refused attempt itself.",
     "found-after-restore": "After a restore, the lookup found a result. "
     "Accept it only if it belongs to this call, because the call then never runs.",
     "result-lost": "The old logs show that the effect succeeded, so you need not ask the provider. "
