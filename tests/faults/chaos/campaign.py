@@ -238,6 +238,7 @@ class Campaign:
         # The ledger may still need the operator, and the client may still append.
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.undelivered()))
+        _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.unsettled(self.client.app.journal)))
         self._stop_client()
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self.client.wait_for_read_model(SETTLE_SECONDS)

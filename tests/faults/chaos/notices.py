@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final, NamedTuple
 
-from journal import Committed, Journal, NotPerformed
+from journal import Committed, Journal, Key, NotPerformed
 from journal.admin import Admin
 from journal.errors import SequenceConflictError
 from tests.faults.chaos.provider import Entry, Provider
@@ -93,6 +93,11 @@ class Notices:
         delivered = {entry.request.key for entry in self._entries() if entry.receipt}
         return [notice for notice in self._stored if notice.key not in delivered]
 
+    def unsettled(self, journal: Journal) -> list[Key]:
+        """Return the effects that have no result. If its reply was lost, even a delivered notice has none yet."""
+        records = [record for stream in STREAMS for record in journal.effects(prefix=(stream,))]
+        return [record.key for record in records if record.phase != "accepted"]
+
     def violations(self, journal: Journal, *, is_final: bool) -> Iterator[str]:
         """Check the notices, apart from duplicates."""
         forgotten = self._forgotten(journal)  # This must be read before the provider's record.
@@ -107,6 +112,8 @@ class Notices:
         yield from self._order()
         if is_final:
             yield from self._remains(journal, forgotten)
+            for key in self.unsettled(journal):
+                yield f"{key} has no result"
 
     def _order(self) -> Iterator[str]:
         predecessors = {each.key: key_of(each.stream, each.sequence - 1) for each in self._stored if each.sequence > 1}
