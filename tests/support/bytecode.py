@@ -32,7 +32,8 @@ def pytest_collection(session: pytest.Session) -> None:
     Python then ignores all installed bytecode. Compiling the dependencies again pays off only in a long run.
     """
     config = session.config
-    if not sys.dont_write_bytecode or config.args_source is not pytest.Config.ArgsSource.TESTPATHS:
+    has_path = config.args_source is not pytest.Config.ArgsSource.TESTPATHS
+    if has_path or not sys.dont_write_bytecode:
         return
     patch = pytest.MonkeyPatch()
     config.add_cleanup(patch.undo)

@@ -261,6 +261,7 @@ def test_async_branches_take_turns_under_a_limit(site: Site, app: App) -> None:
 def test_branch_that_waits_for_a_limit_sleeps_between_its_tries(site: Site, app: App) -> None:
     @app.effect(limit=app.limit("provider", concurrency=1))
     async def send(number: int) -> None:
+        await asyncio.to_thread(wait_until, lambda: block.called)
         await asyncio.sleep(4 * POLL_SECONDS)
 
     @app.handler
@@ -273,7 +274,7 @@ def test_branch_that_waits_for_a_limit_sleeps_between_its_tries(site: Site, app:
         assert app.recover().completed == 1
 
     pauses_max = (time.monotonic() - started_at) / POLL_SECONDS
-    assert 1 <= block.call_count <= pauses_max + 3  # The other branch's progress ends a few pauses early.
+    assert block.call_count <= pauses_max + 3  # The other branch's progress ends a few pauses early.
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])

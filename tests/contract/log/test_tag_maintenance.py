@@ -204,12 +204,15 @@ def test_busy_journal_opens_and_records_the_tags_later(release: Open, monkeypatc
 def test_idle_handle_records_the_tags_that_a_busy_journal_did_not(
     release: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    release()
+    position = register(release(), "user-1")
     with monkeypatch.context() as patch:
         patch.setattr(GroupCommit, "commit_one", time_out)
         j = release(by_name)
 
     wait_until(lambda: j.stats().commits == 1)
+
+    with pytest.raises(InvalidCompactionError):
+        release().compact("user-1", position)
 
 
 def test_verify_accepts_new_and_behind_tags_without_building_them(release: Open) -> None:
