@@ -277,6 +277,36 @@ def test_branch_that_waits_for_a_limit_sleeps_between_its_tries(site: Site, app:
     assert block.call_count <= pauses_max + 3  # The other branch's progress ends a few pauses early.
 
 
+def test_waiting_branches_start_together_when_a_rate_allows_it(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(blocking, "POLL_SECONDS", 2 * TIMEOUT_SECONDS)  # No branch may depend on the next poll.
+    started: list[int] = []
+
+    def half_are_waiting() -> bool:
+        waiting = {call.args[1] for call in block.call_args_list}
+        return len(started) == len(waiting) == 4
+
+    @app.effect(limit=app.limit("provider", rate=(4, 10)))
+    async def send(number: int) -> None:
+        started.append(number)
+        if len(started) == 1:  # This is the only call that ends before all have started.
+            await asyncio.to_thread(wait_until, half_are_waiting)
+            site.clock.advance(10)
+        else:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                await all_others.wait()
+
+    @app.handler
+    async def campaign(count: int) -> None:
+        await asyncio.gather(*map(send, range(count)))
+
+    all_others = asyncio.Barrier(7)
+    campaign.submit(8, id="a")
+    with mock.patch.object(blocking, "block", wraps=blocking.block) as block:
+        assert app.recover().completed == 1
+
+
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_direct_call_raises_when_the_limit_stays_full(site: Site, kind: str) -> None:
     app = site.deploy(wait_timeout=0)
