@@ -39,6 +39,8 @@ ADAPTER_TESTS = (
 
 PLATFORM = os.environ.get("JOURNAL_TEST_PLATFORM", sys.platform)  # set by tests/support/macos
 
+GC_THRESHOLD = 50_000
+
 TMPFS = "/dev/shm"
 # Containers often have only 64 MiB there, which is too little for the tests of file growth.
 TMPFS_FREE_BYTES_MIN = 2**30
@@ -88,7 +90,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--mirror", action="store_true", help="Force a mirror on in all contract tests on LMDB.")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    if is_default_run(config):  # Most objects die with their short test, so frequent collections find little.
+        gc.set_threshold(GC_THRESHOLD)
     # Subprocesses must import this checkout even if another version is installed.
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))
     os.environ.pop("JOURNAL_LOG", None)  # The tests' commands must not write to an operator's log.
