@@ -125,7 +125,7 @@ class Client:
             self._agenda.enter(0, 0, self._purchases)  # Even the shortest run has events.
             self._agenda.enter(0, 0, self._submit_next)
         if site.is_long:
-            self._agenda.enter(0, 0, self._notices)
+            self._agenda.enter(0, 0, self.append_notices)
             self._agenda.enter(0, 0, self._resend)
 
     @property
@@ -150,7 +150,7 @@ class Client:
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
             self._deck += [self._posters, self._purchases, self._rebuild, self._bill]
             if self._site.is_long:
-                self._deck.append(self._notices)
+                self._deck.append(self.append_notices)
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -200,7 +200,7 @@ class Client:
     def _place(self, name: str) -> None:
         self.app.journal.execute(purchases.place, name, key=name)
 
-    def _notices(self) -> None:
+    def append_notices(self) -> None:
         """Append two events to each of two streams, so that some may run at once and others may not."""
         for stream in self._rng.sample(notices.STREAMS, 2) * 2:
             patiently(partial(self.notices.append, self.app.journal, stream, time.time()))

@@ -49,8 +49,14 @@ def test_planted_bug_is_found_in_the_notices(
     processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str
 ) -> None:
     monkeypatch.setattr(Notices, "resend", lambda *_: None)  # An operator could come before the deletion.
-    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, bug=bug) as campaign:
-        eventually(lambda: any(LONG_BUGS[bug].violation in violation for violation in campaign.violations()))
+
+    def append_and_check() -> bool:
+        with campaign.client.lock:
+            campaign.client.append_notices()  # The usual load has too few of them.
+        return any(LONG_BUGS[bug].violation in violation for violation in campaign.violations())
+
+    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, load=0, bug=bug) as campaign:
+        eventually(append_and_check)
 
 
 @pytest.mark.slow(nightly=True)
