@@ -30,10 +30,12 @@ class Interpreter:
     """A process that imports `journal` from a directory, and runs the code that it is sent."""
 
     def __init__(self, source: Path = _CHECKOUT) -> None:
+        # The simulation of macOS has its own build of LMDB on this path, and two builds cannot share a journal.
+        search_path = filter(None, [str(source), os.environ.get("PYTHONPATH")])
         self._process = subprocess.Popen(
             [sys.executable, "-c", _MAIN],
             cwd=source,
-            env=os.environ | {"PYTHONPATH": str(source)},
+            env=os.environ | {"PYTHONPATH": os.pathsep.join(search_path)},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
