@@ -18,6 +18,7 @@ from journal._format.job_index import split_count_key
 from journal._format.records import (
     INTENT,
     VIA_RECONCILE,
+    CallRecord,
     JobRecord,
     LimitRecord,
     OperationRecord,
@@ -236,7 +237,13 @@ class Flow:
             self.sim.check(last is None or not self._has_started(job.op_id), "started job was superseded", job.op_id)
 
     def _has_started(self, order: str) -> bool:
-        return any(row.record.op_id == order and row.record.owner for row in self.sim.audit.rows(JobRecord))
+        """Return whether a job has recorded a call, or was claimed and no restore has postponed its start since."""
+        if any(self.sim.order_of(row.record) == order for row in self.sim.audit.rows(CallRecord)):
+            return True
+        rows = [row for row in self.sim.audit.rows(JobRecord) if row.record.op_id == order]
+        last_claim = max((row.position for row in rows if row.record.owner), default=0)
+        last_postponement = max((row.position for row in rows if row.record.reason == "restored"), default=0)
+        return last_claim > last_postponement
 
     def _check_claim(self, job: JobRecord) -> None:
         sim, order = self.sim, job.op_id
