@@ -238,7 +238,8 @@ class Flow:
 
     def _has_started(self, order: str) -> bool:
         """Return whether a job has recorded a call, or was claimed and no restore has postponed its start since."""
-        if any(self.sim.order_of(row.record) == order for row in self.sim.audit.rows(CallRecord)):
+        calls_of_jobs = [row.record for row in self.sim.audit.rows(CallRecord) if row.record.job]
+        if any(self.sim.order_of(call) == order for call in calls_of_jobs):
             return True
         rows = [row for row in self.sim.audit.rows(JobRecord) if row.record.op_id == order]
         last_claim = max((row.position for row in rows if row.record.owner), default=0)
