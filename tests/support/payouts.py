@@ -18,6 +18,7 @@ class Payouts:
     def __init__(self, j: Journal) -> None:
         self.j = j
         self.closed: set[str] = set()
+        self.unreachable: set[str] = set()
         self.done: list[str] = []
         self.refused_keys: list[str] = []
 
@@ -48,4 +49,6 @@ class Payouts:
         if step == "pay" and seller in self.closed:
             self.refused_keys.append(current_attempt().idempotency_key)
             raise AccountClosedError(seller)
+        if step == "pay" and seller in self.unreachable:
+            raise TimeoutError(seller)
         self.done.append(f"{step} {seller}")
