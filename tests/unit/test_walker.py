@@ -44,9 +44,6 @@ class FakeEffect:
         self.calls.append(f"settle {self.intent.key}, then {following and following.intent.key}")
         return done(Status(self.intent.run()))
 
-    def has_early_intent(self) -> bool:
-        return False
-
     def withdraw(self) -> Steps[None]:
         self.calls.append(f"withdraw {self.intent.key}")
         return done(None)
@@ -57,16 +54,14 @@ class FakeSource:
     pages: list[list[Order]]
     calls: list[str] = field(default_factory=list)
 
-    def monotonic(self) -> float:
-        return 0
-
-    def read_page(self) -> Steps[list[Order]]:
-        return done(self.pages.pop(0) if self.pages else [])
+    def read_page(self) -> Steps[list[Operation[Order, FakeEffect]]]:
+        page = self.pages.pop(0) if self.pages else []
+        return done([Operation(order) for order in page])
 
     def prepare(self, intent: Intent, committed: Order) -> FakeEffect:
         return FakeEffect(intent, str(intent.key).encode(), self.calls)
 
-    def prefetch(self, operations: list[Operation[Order, FakeEffect]]) -> Steps[None]:
+    def prefetch(self, effects: list[FakeEffect]) -> Steps[None]:
         return done(None)
 
     def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
@@ -96,14 +91,20 @@ def perform(steps: Steps[Settled]) -> Settled:
         return settled
 
 
-def test_walk_announces_the_next_effect_across_pages_and_withdraws_it_after_a_failure() -> None:
+def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_failure() -> None:
     source = FakeSource([[Order(3, "ann")], [Order(5, "bob"), Order(8, "cat")]])
 
     def intents(order: Order) -> list[Intent]:
-        return [Intent(order.op_id, lambda: "failed" if order.op_id == "bob" else "ran")]
+        return [Intent(order.op_id, lambda: "failed" if order.op_id == "bob" else "ran"), Intent("mail", lambda: "ran")]
 
     settled = perform(Walker(source, 0, Options(intents=intents)).walk())
 
-    assert source.calls == ["settle ann, then bob", "settle bob, then cat", "withdraw bob", "withdraw cat"]
+    assert source.calls == [
+        "settle ann, then mail",
+        "settle mail, then None",
+        "settle bob, then mail",
+        "withdraw bob",
+        "withdraw mail",
+    ]
     assert settled.stopped is not None
-    assert (settled, settled.ran, settled.stopped.op_id, settled.stopped.reason) == (3, 1, "bob", "failed")
+    assert (settled, settled.ran, settled.stopped.op_id, settled.stopped.reason) == (3, 2, "bob", "failed")

@@ -1,5 +1,6 @@
-"""With `concurrency`, the events of a stream stay in order, and planning stays close to the running events."""
+"""With `concurrency`, the events of a stream stay in order, and reading stays close to the running events."""
 
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -141,10 +142,21 @@ def test_unusable_order_names_its_event_and_keeps_the_cursor_before_it(
     assert bank.recover().ran == 2
 
 
-def test_event_without_effects_needs_no_order(bank: Bank) -> None:
+@pytest.mark.parametrize("intents", ["intents", "generate"])
+def test_event_whose_effects_have_run_needs_no_order(bank: Bank, intents: str) -> None:
+    *_, last = bank.append("ann charge", "bob charge")
+    bank.j.recover(0, intents=bank.intents, stream="bob")
+
+    settled = bank.j.recover(0, intents=getattr(bank, intents), ordered_by=lambda event: {"ann": 1}[event.stream])
+
+    assert (settled, settled.ran, settled.reused) == (last, 1, 1)
+
+
+@pytest.mark.parametrize("form", [list, iter])
+def test_event_without_effects_needs_no_order(bank: Bank, form: Callable[[list[Intent]], object]) -> None:
     (position,) = bank.append("ann login")
 
-    assert bank.recover(intents=lambda _: [], ordered_by=raising(Boom())) == position
+    assert bank.recover(intents=lambda _: form([]), ordered_by=raising(Boom())) == position
 
 
 async def find_customer(_: Committed) -> str:
@@ -162,10 +174,8 @@ def test_invalid_order_raises_before_anything_runs(bank: Bank, ordered_by: objec
     assert (bank.sent, bank.j.cursors()) == ([], [])
 
 
-@pytest.mark.parametrize("concurrency, effects_min", [(1, 36), (8, 12), (64, 1)])
-def test_slow_intents_leave_time_for_effects_and_end_at_the_timeout(
-    bank: Bank, concurrency: int, effects_min: int
-) -> None:
+@pytest.mark.parametrize("concurrency", [1, 64])
+def test_slow_intents_leave_time_for_effects_and_end_at_the_timeout(bank: Bank, concurrency: int) -> None:
     bank.j.append_all("ann", [(str(number), 1) for number in range(256)])
     bank.stop_the_clock()
 
@@ -175,19 +185,22 @@ def test_slow_intents_leave_time_for_effects_and_end_at_the_timeout(
 
     settled = bank.recover(intents=intents, concurrency=concurrency, timeout=0.5)
 
-    assert settled.ran >= effects_min
-    assert bank.seconds < 0.7
+    assert settled.ran == 49
+    assert bank.seconds < 0.51
 
 
 @pytest.mark.slow
-def test_few_large_events_of_one_stream_are_planned_ahead(bank: Bank) -> None:
+def test_few_large_events_of_one_stream_are_read_ahead(bank: Bank) -> None:
     for number in range(30):
         bank.j.append("ann", "x" * 900_000, op_id=str(number))
     ahead: list[int] = []
 
-    def intents(event: Committed) -> list[Intent]:
+    def customer(event: Committed) -> str:
         ahead.append(event.sequence - len(bank.sent))
-        return bank.intents(event)
+        return event.stream
 
-    assert bank.recover(intents=intents, concurrency=4).ran == 30
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("pause"), partial(time.sleep, 0.03), idempotent=False), *bank.intents(event)]
+
+    assert bank.recover(intents=intents, ordered_by=customer, concurrency=4).ran == 60
     assert max(ahead) <= 12

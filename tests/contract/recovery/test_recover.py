@@ -1057,7 +1057,7 @@ def test_recovery_writes_an_intent_and_an_outcome_for_each_effect(j: Journal) ->
 
 @pytest.mark.parametrize("reconcile", [None, Stub()], ids=["run_effect", "effect"])
 @pytest.mark.parametrize("per_operation", [1, 3])
-def test_outcome_and_next_intent_share_a_commit(j: Journal, reconcile: Any, per_operation: int) -> None:
+def test_outcome_shares_a_commit_only_within_its_event(j: Journal, reconcile: Any, per_operation: int) -> None:
     append(j, *range(6))
     before = j.stats().commits
 
@@ -1067,7 +1067,7 @@ def test_outcome_and_next_intent_share_a_commit(j: Journal, reconcile: Any, per_
     )
 
     assert settled.ran == 6 * per_operation
-    assert j.stats().commits - before == 6 * per_operation + 1
+    assert j.stats().commits - before == 6 * (per_operation + 1)
 
 
 # Restarts

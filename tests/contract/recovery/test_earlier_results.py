@@ -1,0 +1,117 @@
+"""`intents` is called when its event starts, so it can read the results of earlier effects."""
+
+import random
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Journal, NotPerformed
+from tests.support.stubs import Stub
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_cancellation_in_a_backlog_finds_the_machine_of_its_order(j: Journal, concurrency: int) -> None:
+    for customer in ("ann", "bob", "cat"):
+        j.append_all(customer, [("order", {}), ("cancel", {})])
+    destroyed: list[str] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        if event.op_id == "order":
+            return [Intent(("create", event.stream), lambda: f"vm-{event.stream}", idempotent=False)]
+        machine = j.record(("create", event.stream))
+        if machine is None or machine.phase != "accepted":
+            return []
+        return [Intent(event.effect_key("destroy"), partial(destroyed.append, machine.proof), idempotent=False)]
+
+    settled = j.recover("machines", intents=intents, concurrency=concurrency)
+
+    assert (settled.stopped, sorted(destroyed)) == (None, ["vm-ann", "vm-bob", "vm-cat"])
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_intents_is_called_once_for_each_attempt(j: Journal, concurrency: int) -> None:
+    j.append_all("ann", [("order", {}), ("resize", {}), ("cancel", {})])
+    send = Stub("created", NotPerformed("down"), "resized", "destroyed")
+    calls: list[str] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        calls.append(event.op_id)
+        return [Intent(event.op_id, send, idempotent=False)]
+
+    j.recover("machines", intents=intents, concurrency=concurrency)
+    j.recover("machines", intents=intents, concurrency=concurrency)
+
+    assert calls == ["order", "resize", "resize", "cancel"]
+
+
+class RefusedError(Exception):
+    pass
+
+
+class Program:
+    """A random program. An earlier event's result decides how many effects an event has, and what each one does."""
+
+    def __init__(self, j: Journal, seed: int, *, reads_other_streams: bool) -> None:
+        self.j = j
+        self.sent: dict[str, list[tuple[str, int]]] = defaultdict(list)
+        self._random = random.Random(seed)
+        self._reads_other_streams = reads_other_streams
+        self._earlier: dict[str, list[str]] = defaultdict(list)
+        self._has_failed: set[str] = set()
+
+    def append(self, op_id: str) -> int:
+        stream = self._random.choice("abc")
+        earlier = self._earlier[self._scope(stream)]
+        data = {"reads": self._random.choice(earlier[-3:] or ["nothing"]), "salt": self._random.randrange(1000)}
+        earlier.append(op_id)
+        return self.j.append(stream, data, op_id=op_id).position
+
+    def intents(self, event: Committed) -> Iterable[Intent]:
+        is_generator = event.data["salt"] % 5 == 0
+        return self._generate(event) if is_generator else list(self._generate(event))
+
+    def _scope(self, stream: str) -> str:
+        return "all" if self._reads_other_streams else stream
+
+    def _generate(self, event: Committed) -> Iterator[Intent]:
+        record = self.j.record(f"{event.data['reads']}.0")
+        result = None if record is None else (record.phase, record.proof)
+        choices = random.Random(f"{event.data['salt']} {result}")
+        for number in range(choices.randrange(4)):
+            key = f"{event.op_id}.{number}"
+            send = partial(self._send, event.stream, key, choices.randrange(1000))
+            yield Intent(key, send, idempotent=False, permanent=RefusedError)
+
+    def _send(self, stream: str, key: str, value: int) -> int:
+        if value < 100:
+            raise RefusedError
+        if value < 200 and key not in self._has_failed:
+            self._has_failed.add(key)
+            raise NotPerformed("try again")
+        self.sent[self._scope(stream)].append((key, value))
+        return value
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_backlog_causes_the_same_effects_as_single_events(j: Journal, seed: int, concurrency: int) -> None:
+    new_program: Callable[[Journal], Program] = partial(Program, seed=seed, reads_other_streams=concurrency == 1)
+    op_ids = [str(number) for number in range(30)]
+    with journal.open(":memory:") as other:
+        single = new_program(other)
+        for op_id in op_ids:
+            single.append(op_id)
+            while other.recover("program", intents=single.intents).stopped:
+                pass
+
+    backlog = new_program(j)
+    for op_id in op_ids:
+        backlog.append(op_id)
+    while j.recover("program", intents=backlog.intents, concurrency=concurrency).stopped:
+        pass
+
+    assert backlog.sent == single.sent
+    assert sum(map(len, backlog.sent.values())) > 20
