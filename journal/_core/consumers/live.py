@@ -1,0 +1,112 @@
+"""The walk of a consumer that has several workers, which reads on while events run.
+
+Such a round ends only once the consumer is idle, or has halted and its workers have ended. That may take days, so the
+walk also does the work of a round's end: it saves the cursor, logs its counts, and notices if the cursor has changed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from journal._core.consumers.cursor_rows import SAVE_SECONDS
+from journal._core.consumers.effect_calls import PlannedEffect, PlannedEvent
+from journal._core.consumers.ownership import OwnedCursor
+from journal._core.consumers.source import JournalSource, log_line
+from journal._core.log.waiting import stream_key
+from journal._core.requests import Block, Context, Read, Steps, Watch
+from journal.values import Committed
+from recovery import Settled
+from recovery.source import Options
+from recovery.walker import Walker
+
+_CAUGHT_UP_SAVE_SECONDS: Final = 0.05
+"""How soon a walk that has read all events saves its progress. Callers of `wait_for_cursor` are waiting for that."""
+
+
+class LiveWalker(Walker[Committed, PlannedEffect]):
+    """Saves `cursor` itself. If a worker saved it, the next check would take that for an operator's move."""
+
+    _source: JournalSource
+    _sleeper: Watch
+
+    def __init__(
+        self, ctx: Context, source: JournalSource, after: int, options: Options[Committed], cursor: OwnedCursor
+    ) -> None:
+        super().__init__(source, after, options)
+        self._ctx = ctx
+        self._cursor = cursor
+        self._sleeper = Watch()
+        self._has_slept = False  # since the last search for events
+        self._saved_at = ctx.monotonic()  # A check of the row counts too.
+        self._has_lost_cursor = False
+
+    def _end(self, operation: PlannedEvent) -> Steps[None]:
+        yield from super()._end(operation)
+        self._cursor.position = self._window.cursor
+        # A busy walk may never wait.
+        if not self._has_lost_cursor and self._ctx.monotonic() >= self._next_save_at(is_caught_up=False):
+            yield from self._save_or_check()
+
+    def _wait(self) -> Steps[None]:
+        if self._has_lost_cursor:
+            yield from super()._wait()
+            return
+        # A saved failure stops all streams, also while its event is being retried.
+        reads_on = self._has_room() and self._cursor.row.failure is None and not self._source.is_bounded
+        save_at = self._next_save_at(is_caught_up=reads_on)
+        seconds = save_at - self._ctx.monotonic()
+        if seconds <= 0:
+            yield from self._save_or_check()
+        elif not reads_on:
+            yield Block(self._sleeper, seconds)
+        elif self._has_slept:
+            yield from self._read_on()
+        else:
+            yield from self._watch_log(save_at)
+
+    def _next_save_at(self, *, is_caught_up: bool) -> float:
+        cursor = self._cursor
+        if cursor.position > cursor.row.cursor:
+            if cursor.row.failure is not None:  # Clear it now, so that an operator does not skip an event that has run.
+                return self._saved_at
+            if is_caught_up:
+                return self._saved_at + _CAUGHT_UP_SAVE_SECONDS
+        return self._saved_at + SAVE_SECONDS
+
+    def _save_or_check(self) -> Steps[None]:
+        cursor = self._cursor
+        try:
+            if cursor.position > cursor.row.cursor:
+                yield from cursor.save()
+                progress = Settled(cursor.position, None, stream=cursor.stream, **self._window.take_counts())
+                yield log_line(progress, cursor.name)
+            else:  # Neither `save_cursor` nor a takeover sets the fence.
+                yield Read(cursor.check_unchanged)
+        except Exception as error:  # noqa: BLE001 - raised once the running events have ended
+            self._window.halt(self._window.cursor, error)
+            self._has_lost_cursor = True
+        self._saved_at = self._ctx.monotonic()
+
+    def _watch_log(self, deadline: float) -> Steps[None]:
+        """Sleep until a worker ends, an event or an outbox entry arrives, or the cursor's row changes."""
+        ctx, cursor = self._ctx, self._cursor
+        self._sleeper = Watch(
+            keys=(stream_key(cursor.stream),),
+            after=self._source.head,
+            cursor_key=cursor.key,
+            cursor=cursor.row,
+            drains_from=ctx.outbox_start if ctx.drains_outbox else b"",  # The next search drains them.
+            deadline=deadline,
+        )
+        if not self._ended:  # That worker has woken the previous watch.
+            yield from ctx.wait(self._sleeper)
+        self._has_slept = True
+
+    def _read_on(self) -> Steps[None]:
+        self._has_slept = False
+        try:
+            yield from self._source.seek_again(self._cursor.check_unchanged)
+        except Exception as error:  # noqa: BLE001 - raised once the events that were read have ended
+            self._window.halt(self._window.last_added + 1, error)
+        else:
+            self._has_added_all = False
