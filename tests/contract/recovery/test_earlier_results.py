@@ -1,15 +1,19 @@
 """`intents` is called when its event starts, so it can read the results of earlier effects."""
 
+import asyncio
+import contextlib
 import random
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from functools import partial
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
-from tests.support.stubs import Stub
+from tests.support.stubs import Boom, Stub
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
@@ -115,3 +119,93 @@ def test_backlog_causes_the_same_effects_as_single_events(j: Journal, seed: int,
 
     assert backlog.sent == single.sent
     assert sum(map(len, backlog.sent.values())) > 20
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_async_generator_awaits_an_earlier_result(path: Path, concurrency: int) -> None:
+    register = Stub("registered")
+
+    async def main() -> None:
+        async def intents(event: Committed) -> AsyncIterator[Intent]:
+            yield Intent("create", Stub("10.0.0.7"), idempotent=False)
+            machine = await j.record("create")
+            assert machine is not None
+            yield Intent("register", partial(register, machine.proof), idempotent=False)
+
+        async with journal.open_async(path) as j:
+            await j.append("ann", {}, op_id="order")
+            await j.recover("machines", intents=intents, concurrency=concurrency)
+
+    asyncio.run(main())
+
+    assert register.calls == [("10.0.0.7",)]
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("concurrency", [1, 4])
+@pytest.mark.parametrize("ending", ["failure", "refusal", "invalid intent", "cancellation"])
+def test_async_generator_is_closed_by_the_task_that_has_run_it(path: Path, concurrency: int, ending: str) -> None:
+    tasks = []
+
+    async def main() -> None:
+        closed = asyncio.Event()
+
+        async def create() -> None:
+            if ending != "cancellation":
+                raise RefusedError if ending == "refusal" else Boom
+            recovery.cancel()
+            await asyncio.wait([recovery])
+
+        async def intents(_: Committed) -> AsyncIterator[Any]:
+            tasks.append(asyncio.current_task())
+            try:
+                yield "create" if ending == "invalid intent" else Intent("create", create, permanent=RefusedError)
+                yield Intent("register", Stub())
+            finally:
+                await asyncio.sleep(0)  # For example, it returns a connection to its pool.
+                tasks.append(asyncio.current_task())
+                closed.set()
+
+        async with journal.open_async(path) as j:
+            await j.append("ann", {}, op_id="order")
+            recovery = asyncio.create_task(j.recover(0, intents=intents, concurrency=concurrency))
+            with contextlib.suppress(TypeError, asyncio.CancelledError):
+                await recovery
+            await asyncio.wait_for(closed.wait(), 60)
+            assert await j.record("register") is None
+
+    asyncio.run(main())
+
+    assert tasks[0] is tasks[1]
+
+
+@pytest.mark.lmdb
+def test_error_in_closing_an_async_generator_names_its_event(path: Path) -> None:
+    async def intents(_: Committed) -> AsyncIterator[Intent]:
+        try:
+            yield Intent("create", Stub(RefusedError()), permanent=RefusedError)
+        finally:
+            raise Boom
+
+    async def main() -> None:
+        async with journal.open_async(path) as j:
+            await j.append("ann", {}, op_id="order")
+            await j.recover(0, intents=intents)
+
+    with pytest.raises(Boom, match="event 'order' in stream 'ann'"):
+        asyncio.run(main())
+
+
+@pytest.mark.lmdb
+def test_async_generator_needs_an_async_journal(path: Path) -> None:
+    async def generate(_: Committed) -> AsyncIterator[Intent]:
+        yield Intent("create", Stub())
+
+    intents: Any = generate
+    with journal.open(path) as j:
+        with pytest.raises(TypeError, match="open_async"):
+            j.recover("machines", intents=intents)
+        assert j.cursors() == []
+        j.append("ann", {}, op_id="order")
+        with pytest.raises(TypeError, match="not async_generator"):
+            j.recover(0, intents=lambda event: intents(event))  # noqa: PLW0108 - it hides the kind of function
