@@ -1,6 +1,7 @@
 """`recover` with the name of a saved cursor."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -338,3 +339,17 @@ def test_new_name_runs_nothing_while_the_only_effect_has_no_outcome(mailer: Mail
     settled = mailer.j.recover(0, intents=lambda _: [Intent("old key", old_release, idempotent=False)])
     assert settled.stopped is None
     assert (mailer.sent, mailer.j.cursors()) == ([], [])
+
+
+def test_overtaken_call_continues_after_the_events_that_were_forgotten(mailer: Mailer, clock: Clock) -> None:
+    mailer.order("ann", "bob")
+
+    def overtake() -> None:
+        mailer.other.recover("mails", intents=mailer.intents)
+        clock.advance(3 * 86_400 * 10**9)
+        mailer.other.forget_events("bob", older_than=timedelta(days=2))
+        mailer.order("cy")
+
+    settled = mailer.recover_around(overtake)
+
+    assert (settled.stopped, mailer.sent) == (None, ["ann", "bob", "cy"])
