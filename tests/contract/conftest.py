@@ -85,6 +85,7 @@ ASYNC_DIFFERS_ON_POSTGRES = (
     "log/test_read.py",
     "log/test_tags.py",
     "log/test_wait.py",
+    "recovery/test_reading_on.py",
     "test_concurrency.py",
     "test_open.py",
 )

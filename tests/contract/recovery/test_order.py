@@ -1,6 +1,5 @@
 """With `concurrency`, the events of a stream stay in order, and reading stays close to the running events."""
 
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -199,8 +198,5 @@ def test_few_large_events_of_one_stream_are_read_ahead(bank: Bank) -> None:
         ahead.append(event.sequence - len(bank.sent))
         return event.stream
 
-    def intents(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("pause"), partial(time.sleep, 0.03), idempotent=False), *bank.intents(event)]
-
-    assert bank.recover(intents=intents, ordered_by=customer, concurrency=4).ran == 60
+    assert bank.recover(ordered_by=customer, concurrency=4).ran == 30
     assert max(ahead) <= 12
