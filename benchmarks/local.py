@@ -194,7 +194,7 @@ def _print_rates(results: Mapping[str, Rates], peer_version: str | None) -> None
 def _print_equal_work(results: Mapping[str, Rates]) -> None:
     caption = (
         f"Equal work: {PEER} also saves an intent before each effect, and the outcome after it."
-        "\nIn a backlog, it commits an outcome with the next intent, as `consume` does."
+        "\nIn a backlog, it commits an outcome with the next intent. `consume` makes two commits for each event."
         "\nMedian events per second. In the last ratio, only the journal writes INFO lines."
     )
     rows = []

@@ -1,4 +1,4 @@
-"""`recover` with many workers on LMDB: the price of keeping each stream in order, and the bounds on planning."""
+"""`recover` with many workers on LMDB: the price of keeping each stream in order, and its bounds on memory and time."""
 
 import tempfile
 import time

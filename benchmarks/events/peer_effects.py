@@ -19,7 +19,7 @@ from eventsourcing.system import Follower, ProcessingJob
 class Effects(Follower[UUID]):
     """A follower that calls `send` with each event. On SQLite, each application needs a file of its own.
 
-    Like the journal, it stores an outcome together with the next intent, so a backlog takes one commit per effect.
+    It stores an outcome together with the next event's intent, so a backlog takes one commit per effect.
     """
 
     def __init__(self, directory: str, leader: Application[UUID], send: Callable[[Any], object]) -> None:

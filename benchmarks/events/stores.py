@@ -343,7 +343,7 @@ class SQLite(_HandWritten):
             event = decode(data)
             if proof is None:
                 self._database.execute("INSERT INTO effects VALUES (?, NULL)", (position,))
-                self._database.commit()  # As in the journal, an intent shares a commit with the previous outcome.
+                self._database.commit()  # Unlike in the journal, this also commits the previous event's outcome.
                 self._database.execute("UPDATE effects SET proof = ? WHERE position = ?", (send(event), position))
             cursor = position
         self._database.commit()
