@@ -24,6 +24,8 @@ SUITES = {
     "events": "events.suite",
     "jobs": "jobs.suite",
     "order": "order",
+    "tail": "tail",
+    "recover": "recover.suite",
     "forget": "forget",
     "mirror": "mirror",
     "lock": "lock",
@@ -85,7 +87,7 @@ def _import_suite(suite: str) -> ModuleType:
     try:
         return importlib.import_module(f"benchmarks.{SUITES[suite]}")
     except ModuleNotFoundError as error:
-        requirements = "." if suite in {DEFAULT_SUITE, "kill"} else "'.[test]' psutil psycopg-pool"
+        requirements = "." if suite in {DEFAULT_SUITE, "kill", "tail"} else "'.[test]' psutil psycopg-pool"
         sys.exit(f"The suite `{suite}` needs {error.name}, which is not installed; run `pip install {requirements}`.")
 
 
@@ -104,7 +106,7 @@ def main() -> None:
         type=float,
         action="append",
         metavar="MS",
-        help="milliseconds to add to each round trip to PostgreSQL in `events` and `jobs`, "
+        help="milliseconds to add to each round trip to PostgreSQL in `events`, `jobs` and `recover`, "
         "or to its standby in `standby`; can be repeated (default: 0 and 2)",
     )
     # On many systems, /tmp is in memory.
@@ -151,7 +153,7 @@ def main() -> None:
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
         f"load average {os.getloadavg()[0]:.1f} at the start."
     )
-    if set(suites) - {DEFAULT_SUITE, "kill"}:  # These two ignore --rounds.
+    if set(suites) - {DEFAULT_SUITE, "kill", "tail"}:  # These ignore --rounds.
         conditions += f" Rounds: {rounds}."
     print(conditions)
     print(f"Measured with {_describe(CHECKOUT)}.", flush=True)

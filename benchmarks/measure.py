@@ -143,6 +143,11 @@ def growth(before: Sequence[float], after: Sequence[float]) -> list[str]:
     return [*medians, spread(ratio, ".2f")]
 
 
+def verdict(target: str, *, is_met: bool) -> str:
+    """Return a cell with a target and whether it was met."""
+    return f"{target}: met" if is_met else f"{target}: **missed**"
+
+
 def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Print a paragraph and a Markdown table."""
     print(f"\n{caption}\n")

@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import mean
+from types import ModuleType
 from typing import Any
 
 from benchmarks import measure
@@ -27,10 +28,10 @@ def print_table(
     """Compare this checkout with another, in one kind of store."""
     samples = 2 if options.quick else SAMPLES_PER_ROUND
     rows = []
-    with _started(checkout.resolve()) as old, _started(CHECKOUT) as new:
+    with started(checkout.resolve(), sampler) as old, started(CHECKOUT, sampler) as new:
         for label in workloads:
             with ExitStack() as stack:
-                cases = {each: stack.enter_context(_sampling(each, label, new_location(stack))) for each in (old, new)}
+                cases = {each: stack.enter_context(sampling(each, label, new_location(stack))) for each in (old, new)}
                 measure.in_rounds(cases, 2)  # Warm up.
                 rounds = [measure.in_rounds(cases, samples) for _ in range(options.rounds)]
             before = [mean(times[old]) for times in rounds]
@@ -65,8 +66,9 @@ def _import_ms(checkout: Path, cache: str) -> float:
 
 
 @contextmanager
-def _started(checkout: Path) -> Iterator[Any]:
-    command = [sys.executable, "-B", "-P", sampler.__file__]
+def started(checkout: Path, program: ModuleType) -> Iterator[Any]:
+    """Run a sampler with the library of a checkout, and yield its process."""
+    command = [sys.executable, "-B", "-P", str(program.__file__)]
     environment = os.environ | {"PYTHONPATH": str(checkout), "PYTHONHASHSEED": "0"}
     process: Any = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True)
     with process:
@@ -77,11 +79,13 @@ def _started(checkout: Path) -> Iterator[Any]:
 
 
 @contextmanager
-def _sampling(process: Any, label: str, location: str) -> Iterator[Callable[[], float]]:
+def sampling(process: Any, workload: object, location: str) -> Iterator[Callable[[], float]]:
+    """Start a workload in a sampler, and yield a function that takes a sample in microseconds."""
+
     def ask(line: str) -> str:
         print(line, file=process.stdin, flush=True)
         return str(process.stdout.readline())
 
-    print(json.dumps([label, location]), file=process.stdin)
+    print(json.dumps([workload, location]), file=process.stdin)
     yield lambda: float(ask("sample")) * 1e6
     ask("close")

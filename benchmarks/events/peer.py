@@ -5,7 +5,7 @@
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
 from functools import cache, cached_property
@@ -207,20 +207,49 @@ def followers_with_backlog(
     The function reads the log once, and divides the streams evenly among followers with a thread and a file each.
     """
 
-    def send_share(follower: Effects, share: list[Notification]) -> None:
-        for event, tracking in follower.convert_notifications(app.name, share):
-            follower.process_event(event, tracking)
-
     def send_all() -> None:
         shares: list[list[Notification]] = [[] for _ in followers]
         for notification in app.notification_log.select(1, PAGE_EVENTS):
-            order = UUID(str(notification.originator_id)).int
-            shares[order % count].append(notification)
+            shares[_order(notification) % count].append(notification)
         with ThreadPoolExecutor(count) as pool:
-            list(pool.map(send_share, followers, shares))
+            list(pool.map(_send_share, followers, shares))
 
-    with closing(_Counters(settings(str(directory)))) as app, ExitStack() as stack:
+    with closing(_Counters(settings(str(directory)))) as app, _followers(directory, app, send, count) as followers:
         app.save(*_in_order_streams(events))
+        yield send_all
+
+
+@contextmanager
+def live_followers(
+    directory: Path, send: Callable[[Any], object], count: int
+) -> Iterator[Callable[[dict[str, Any]], None]]:
+    """Yield a function that stores the first event of an order, and queues it for the follower of that stream.
+
+    As in the library's NewMultiThreadedRunner, the followers get the events in memory, and do not read the log.
+    """
+    lock = threading.Lock()
+    sends: list[Future[None]] = []
+
+    def append(event: dict[str, Any]) -> None:
+        with lock:  # A follower must get its events in the order of the log.
+            (recording,) = app.save(*_in_order_streams([event]))
+            number = _order(recording.notification) % count
+            sends.append(threads[number].submit(_send_share, followers[number], [recording.notification]))
+
+    with ExitStack() as stack:
+        app = stack.enter_context(closing(_Counters(settings(str(directory)))))
+        followers = stack.enter_context(_followers(directory, app, send, count))
+        threads = [stack.enter_context(ThreadPoolExecutor(1)) for _ in followers]
+        yield append
+        for each in sends:
+            each.result()
+
+
+@contextmanager
+def _followers(
+    directory: Path, app: Application[UUID], send: Callable[[Any], object], count: int
+) -> Iterator[list[Effects]]:
+    with ExitStack() as stack:
         followers = []
         for number in range(count):
             own_directory = directory / str(number)
@@ -228,7 +257,16 @@ def followers_with_backlog(
             follower = Effects(str(own_directory), app, send)
             stack.callback(follower.close)
             followers.append(follower)
-        yield send_all
+        yield followers
+
+
+def _send_share(follower: Effects, share: list[Notification]) -> None:
+    for event, tracking in follower.convert_notifications(_Counters.name, share):
+        follower.process_event(event, tracking)
+
+
+def _order(notification: Notification) -> int:
+    return UUID(str(notification.originator_id)).int
 
 
 def _in_order_streams(events: Sequence[dict[str, Any]]) -> Iterator[domain.DomainEvent]:

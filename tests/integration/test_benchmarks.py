@@ -1,4 +1,4 @@
-"""The first command of benchmarks/README.md, with only the packages that a new user has."""
+"""Commands of benchmarks/README.md, most of them with only the packages that a new user has."""
 
 import os
 import re
@@ -109,6 +109,25 @@ def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -
     assert result.returncode == 0, result.stderr
     assert "run `pip install dbos`" in result.stdout
     assert "| No key, but a lookup | 1 | 1 |\n" in result.stdout
+
+
+def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None:
+    result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "tail")
+
+    assert result.returncode == 0, result.stderr
+    assert re.findall(r"\| (.+?) +\| None +\| \d", result.stdout) == ["journal", "eventsourcing", "A thread pool"]
+    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", result.stdout) == ["journal", "eventsourcing"]
+    assert re.findall(r"Under ([\d.]+): ", result.stdout) == ["30", "0.1"]
+
+
+def test_recover_suite_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
+    arguments = ["recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert len(compared_rows(output, "Events per second")) == 6
+    assert compared_rows(output, "CPU time") == {"An instant effect", "An effect of 20 ms"}
+    assert output.count(": met") + output.count(": **missed**") == 8
 
 
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+"""`recover` and a live consumer against an earlier version."""
