@@ -5,7 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from journal import Committed, Intent, Journal, current_attempt
+from journal import Committed, Intent, Journal, NotPerformed, current_attempt
+from journal.admin import Admin
 
 
 class AccountClosedError(Exception):
@@ -33,6 +34,17 @@ class Payouts:
         event = self.sell(seller)
         self.recover()
         return event
+
+    def fail_retries(self, *sellers: str) -> Committed:
+        """Resend some refused payouts while the bank does not respond. Return the first event."""
+        events = list(map(self.refuse, sellers))
+        self.closed.clear()
+        for event in events:
+            Admin(self.j).resolve(event.effect_key("pay"), NotPerformed("no"), resend=True, actor="eve", reason="open")
+        self.unreachable.update(sellers)
+        self.recover()
+        self.unreachable.clear()
+        return events[0]
 
     def recover(self, **options: Any) -> list[str]:
         """Run the consumer, and return the effects that happened meanwhile."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain, islice
 from typing import Final
 
+from journal._core.consumers.cursor_actions import Indexes
 from journal._core.reports.causes import effect_name, group_of
 from journal._core.reports.details import needing_attention, repeatable_failures
 from journal._format.job_index import FAILING, key_of
@@ -16,10 +17,11 @@ FAILING_JOBS_MAX: Final = 10_000
 """The jobs that `failure_groups` reads. The overview page calls it every few seconds."""
 
 
-def failure_groups(store: Store) -> list[FailureGroup]:
+def failure_groups(store: Store, indexes: Indexes) -> list[FailureGroup]:
     """Return the groups of parked jobs, and then the others, each with the largest first. See `Admin.failures`."""
     groups: dict[str, list[JobRecord]] = {}
-    waiting = set(map(key_of, needing_attention(store, now=0)[1]))  # These jobs do not depend on the time.
+    _, blocked = needing_attention(store, now=0, indexes=indexes)  # These jobs do not depend on the time.
+    waiting = set(map(key_of, blocked))
     failing = (
         row.record for row in scan_valid(store, FAILING, prefix_end(FAILING)) if key_of(row.record) not in waiting
     )

@@ -1,5 +1,7 @@
 // Live updates, inline form errors, the count of selected rows and the login. Everything else works without this script.
 const REFRESH_MS = 3000;
+// A page that is slow to build is refreshed less often, so that it takes about a tenth of the server's time at most.
+const PAUSE_PER_LOAD_TIME = 10;
 const TIMEOUT_MS = 30000;
 const byId = (id) => document.getElementById(id);
 const parse = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
@@ -25,10 +27,13 @@ function update(region, fresh) {
 }
 
 async function refresh() {
+  let pause = REFRESH_MS;
   if (!document.hidden && !isPaused()) {
     try {
+      const start = performance.now();
       const response = await fetch(location.href, { redirect: "error", signal: AbortSignal.timeout(TIMEOUT_MS) });
       if (!response.ok) throw new Error(response.statusText);
+      pause = Math.max(pause, PAUSE_PER_LOAD_TIME * (performance.now() - start));
       const fresh = await parse(response);
       for (const region of document.querySelectorAll("[data-live]")) update(region, fresh.getElementById(region.id));
       byId("offline").hidden = true;
@@ -36,7 +41,7 @@ async function refresh() {
       byId("offline").hidden = false;
     }
   }
-  setTimeout(refresh, REFRESH_MS);
+  setTimeout(refresh, pause);
 }
 
 async function submit(event) {

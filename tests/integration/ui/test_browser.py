@@ -30,6 +30,8 @@ from tests.support.receipts import Receipts
 from tests.support.shop import Shop
 from tests.support.volumes import Volume
 
+LONGEST_PAUSE_MS = 300_000
+
 pytestmark = pytest.mark.needs("chromium")
 
 DESKTOP: dict[str, Any] = {"viewport": {"width": 1440, "height": 900}}
@@ -153,7 +155,7 @@ def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, a
         expect(page.locator(".form-error")).to_contain_text("out of date")
         expect(reason).to_have_value("not sent")
         assert app.journal.head() == head
-    page.clock.run_for(3_000)
+    page.clock.fast_forward(LONGEST_PAUSE_MS)
     expect(page.locator("#offline")).to_be_visible()
 
 
@@ -269,6 +271,31 @@ def test_live_update_keeps_a_traceback_open_or_closed(page: Page, app: App) -> N
         expect(page.locator(".traceback pre")).to_be_hidden()
 
 
+def test_slow_page_is_refreshed_less_often(page: Page, app: App) -> None:
+    page.clock.install()
+    with mounted(app) as client:
+        page.goto(f"{client.base_url}jobs")
+        # Count the requests, and hold each one until `respond` is called.
+        page.evaluate("""() => {
+            const send = fetch;
+            window.requests = 0;
+            window.fetch = async (url) => {
+                requests += 1;
+                await new Promise((resolve) => window.respond = resolve);
+                return send(url);
+            };
+        }""")
+        Admin(app.journal).retry("fulfil", "poison", actor="ben", reason="fixed")
+        page.clock.run_for(13_000)
+        page.evaluate("respond()")
+        expect(page.locator("tr", has_text="poison")).to_contain_text("pending")
+
+        page.clock.run_for(30_000)
+        assert page.evaluate("requests") == 1
+        page.clock.run_for(LONGEST_PAUSE_MS)
+        assert page.evaluate("requests") == 2
+
+
 def test_job_list_is_updated_until_a_row_is_checked(page: Page, app: App) -> None:
     page.clock.install()
     admin = Admin(app.journal)
@@ -282,7 +309,7 @@ def test_job_list_is_updated_until_a_row_is_checked(page: Page, app: App) -> Non
         page.get_by_label("Reason").fill("obsolete")
         page.get_by_label("Reason").press("Enter")  # This must not choose the first button, which retries.
         app.recover()
-        page.clock.run_for(3_000)
+        page.clock.fast_forward(LONGEST_PAUSE_MS)
         expect(page.locator(".stale")).to_be_visible()
         page.get_by_role("button", name="Cancel selected").click()
 

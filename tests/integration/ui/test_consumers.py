@@ -314,3 +314,13 @@ def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
     assert "will never run" in text
     assert "runs again" not in text
     assert "Let the effect run again" not in text
+
+
+def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        ann = Payouts(j).fail_retries("ann", "bob", "cy")
+
+        text = client.get("consumer", params={"name": "payouts"}).text
+
+        assert text.count(f"Not attempted: it waits for the failed retry at position {ann.position}.") == 2
+        assert "releases the retries that wait for it" in text
