@@ -6,6 +6,7 @@ The seed fixes the choices, but not the order of threads or how far a shift gets
 import time
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
 
 import journal
@@ -23,6 +24,8 @@ FATES = {"succeed": 66, "refuse": 16, "reject": 5, "lose-request": 7, "lose-resp
 """What becomes of a request, in percent."""
 KILL_SHARE = 0.07
 KILL_DELAY_SECONDS_MAX = 0.003  # Long enough to record an outcome, and to save the cursor.
+SLOW_CALLS_MAX = 2  # for each shift, because each adds an event
+SLOW_POLLS = 12  # Long enough for a consumer to start a new event.
 
 Service = Callable[[str, Clock], None]
 
@@ -41,6 +44,14 @@ def run_history(seed: int, location: str, processes: Processes, service: Service
             processes.end()
 
 
+@dataclass
+class SlowCall:
+    """A call whose answer the provider delays, and the position of the event that was appended meanwhile."""
+
+    appended: int
+    polls_left: int = SLOW_POLLS
+
+
 class History:
     """Appends events, starts the service's shifts, and answers its requests as the provider."""
 
@@ -51,13 +62,17 @@ class History:
         self._clock = clock
         self._start_service = start_service
         self._service = start_service()
+        self._slow_calls: dict[Request, SlowCall] = {}
         self._operator = Operator(j, self.model, random)
 
     def run(self) -> Counter[str]:
         self._journal.recover(CONSUMER, intents=intents, start="beginning")
+        # A saved failure keeps a consumer from reading on, and most later shifts begin with one.
+        self._append("a")
+        self._work(Shift("consumer", concurrency=8, timeout=None), has_faults=True)
         for _ in range(SHIFTS):
             for _ in range(self._random.randint(1, 3)):
-                self._append()
+                self._append(self._random.choice("abc"))
             if self._random.random() < 0.7:
                 self._clock.ahead_seconds += AFTER_GRACE_SECONDS
             self._work(self._random_shift(), has_faults=True)
@@ -76,27 +91,33 @@ class History:
                 return
         raise ViolationError(f"stuck: work is left after {REPAIRS_MAX} repairs")
 
-    def _append(self) -> None:
-        stream = self._random.choice("abc")
+    def _append(self, stream: str) -> int:
         name = f"{stream}{len(self.model.events)}"
         kinds = self._random.choices(list(Kind), k=self._random.randint(1, 2))
         position = self._journal.append(stream, [kind.value for kind in kinds], op_id=name).position
         self.model.events[position] = Event(name, stream, position, kinds)
         self.model.trace.append(f"append {name} at {position}: {', '.join(kinds)}")
+        return position
 
     def _random_shift(self) -> Shift:
         return Shift(
-            route=self._random.choice(["recover", "recover", "consumer", "both"]),
+            route=self._random.choice(["recover", "recover", "consumer", "consumer", "both"]),
             concurrency=self._random.choice([1, 2, 8]),
             timeout=self._random.choice([None, None, None, 0.002, 0.01]),
         )
 
     def _work(self, shift: Shift, *, has_faults: bool) -> None:
         """Answer requests until the shift ends or the service is killed."""
-        self.model.begin_shift()
+        self.model.begin_shift(self._operator.queued())
+        self._slow_calls.clear()
         self.model.trace.append(f"shift {shift} at {self._clock.ahead_seconds} s")
         self._service.send((shift, self._clock.ahead_seconds))
         while isinstance(request := self._service.receive(), Request):
+            if shift.route == "consumer":  # Beside `recover`, a new event may start without any reading on.
+                self._trace_reading_on(request)
+            if shift.route != "recover" and shift.concurrency > 1 and self._delay(request):
+                self._service.send(Answer.PENDING)
+                continue
             fate = "succeed"
             if has_faults:
                 (fate,) = self._random.choices(list(FATES), list(FATES.values()))
@@ -107,6 +128,27 @@ class History:
                 self._kill(answer)
                 return
             self._service.send(answer)
+
+    def _delay(self, request: Request) -> bool:
+        """Return whether a call has to go on. Append an event during each of a shift's first calls."""
+        if call := self._slow_calls.get(request):
+            call.polls_left -= 1
+            return call.polls_left > 0
+        if len(self._slow_calls) == SLOW_CALLS_MAX:
+            return False
+        self.model.trace.append(f"slow {self.model.events[request.position].name}.{request.step}")
+        stream = self._random.choice("abcdef")  # Half of these streams have no backlog to wait for.
+        self._slow_calls[request] = SlowCall(self._append(stream))
+        return True
+
+    def _trace_reading_on(self, request: Request) -> None:
+        """Trace the first request of an event that was appended during a call that is still running."""
+        line = f"read-on {self.model.events[request.position].name}"
+        has_read_on = any(
+            each.appended == request.position and each.polls_left > 0 for each in self._slow_calls.values()
+        )
+        if has_read_on and line not in self.model.trace:
+            self.model.trace.append(line)
 
     def _kill(self, answer: Answer) -> None:
         """Kill the service before it has the answer, or while it acts on it."""
@@ -132,6 +174,7 @@ class History:
         event.is_refused = fate == "refuse"
         if event.is_refused:
             event.may_be_overtaken = True
+            event.is_queued = False
             return Answer.REFUSED
         if fate == "reject":
             return Answer.NOT_PERFORMED

@@ -23,6 +23,7 @@ class Answer(StrEnum):
     NOT_PERFORMED = "not-performed"
     REFUSED = "refused"
     TIMEOUT = "timeout"
+    PENDING = "pending"  # The call goes on, and asks again.
 
 
 @dataclass
@@ -36,6 +37,7 @@ class Event:
         is_refused: Whether its last request was refused, and the operator has not answered that.
         is_set_aside: Whether the operator has skipped or dismissed it, and has not asked for a retry since.
         is_forbidden: Whether it has been set aside since before this shift, so that no attempt can be on its way.
+        is_queued: Whether its retry was queued when a shift began, and it has not been refused or set aside since.
         is_excused: Whether compaction deleted it as an unanswered refusal, which is a stated limit.
     """
 
@@ -49,6 +51,7 @@ class Event:
     is_set_aside: bool = False
     is_forbidden: bool = False
     is_dismissed: bool = False
+    is_queued: bool = False
     is_excused: bool = False
 
     @property
@@ -60,6 +63,7 @@ class Event:
 
     def set_aside(self) -> None:
         self.is_set_aside = True
+        self.is_queued = False
         self.may_be_overtaken = True
 
     def revive(self) -> None:
@@ -85,9 +89,11 @@ class Model:
         self.events: dict[int, Event] = {}
         self.trace: list[str] = []
 
-    def begin_shift(self) -> None:
+    def begin_shift(self, queued: list[int | None]) -> None:
         for event in self.events.values():
             event.is_forbidden = event.is_set_aside
+            if event.position in queued and not event.is_refused:
+                event.is_queued = True
 
     def check_request(self, event: Event, step: int, idempotency_key: str) -> None:
         """Raise if the service should not have sent this request."""
@@ -102,6 +108,10 @@ class Model:
         for earlier in self.events_through(event.stream, event.position - 1):
             if not (earlier.is_complete or earlier.may_be_overtaken):
                 raise ViolationError(f"out of order: {event.name} before {earlier}")
+        if event.is_queued:
+            for other in self.events.values():
+                if other.position < event.position and other.is_queued and not other.is_complete:
+                    raise ViolationError(f"retry out of order: {event.name} before {other}")
 
     def events_through(self, stream: str, position: int) -> list[Event]:
         return [event for event in self.events.values() if event.stream == stream and event.position <= position]

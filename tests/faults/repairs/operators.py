@@ -41,6 +41,12 @@ class Operator:
             self._retry_event(self._model.events[position])
         return bool(cursor.skipped) or cursor.position is not None
 
+    def queued(self) -> list[int | None]:
+        """Return the positions of the queued retries, and trace those that wait for a failed one."""
+        retries = [action for action in self._cursor().skipped if action.action == "retry"]
+        self._model.trace += [f"waiting-retry {action.op_id}" for action in retries if action.waits_for]
+        return [action.position for action in retries]
+
     def _skip(self) -> None:
         position = self._cursor().position
         event = self._choose([position] if position else [])

@@ -16,6 +16,7 @@ from tests.support.stubs import RecordingLogger
 
 CONSUMER = "payouts"
 CONSUMER_SECONDS = 0.05  # No rule depends on how far a consumer gets in this time.
+POLL_SECONDS = 0.005
 RETRY = Retry(initial=0.01, maximum=0.01)
 
 
@@ -51,6 +52,7 @@ class Clock:
 
 
 _channel_lock = threading.Lock()
+_running: set[Request] = set()
 
 
 def ask_parent(request: Request | None) -> object:
@@ -59,8 +61,17 @@ def ask_parent(request: Request | None) -> object:
         return receive_from_parent()
 
 
+def wait_for_answer(request: Request) -> object:
+    """Leave the channel to other calls while the answer is pending."""
+    _running.add(request)
+    while (answer := ask_parent(request)) is Answer.PENDING:
+        time.sleep(POLL_SECONDS)
+    _running.discard(request)
+    return answer
+
+
 def call_provider(position: int, step: int, *, is_lookup: bool) -> str:
-    match ask_parent(Request(position, step, current_attempt().idempotency_key, is_lookup)):
+    match wait_for_answer(Request(position, step, current_attempt().idempotency_key, is_lookup)):
         case Answer.NOT_PERFORMED:
             raise NotPerformed("nothing happened")
         case Answer.REFUSED:
@@ -89,6 +100,8 @@ def work(j: Journal, shift: Shift) -> None:
             stack.enter_context(j.consumer(CONSUMER, intents=intents, concurrency=shift.concurrency, retry=RETRY))
         if shift.route == "consumer":
             time.sleep(shift.timeout or CONSUMER_SECONDS)
+            while _running and shift.timeout is None:  # A consumer that is stopping would not read on.
+                time.sleep(POLL_SECONDS)
         else:
             j.recover(CONSUMER, intents=intents, concurrency=shift.concurrency, timeout=shift.timeout)
 

@@ -1,11 +1,13 @@
 """Whatever fails and whatever an operator does, each effect happens once and in order, or is given up."""
 
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from journal._core.consumers import answers
 from journal._core.removal import compaction
 from recovery.window import Window
 from tests.faults.crash.support.processes import Processes
@@ -15,8 +17,15 @@ from tests.faults.repairs.service import Clock, serve
 
 
 def test_sample_of_histories_breaks_no_rule(new_journal_location: Callable[[], str], processes: Processes) -> None:
-    for seed in range(4):
-        run_history(seed, new_journal_location(), processes)
+    counts: Counter[str] = Counter()
+    for seed in range(30):
+        counts += run_history(seed, new_journal_location(), processes)
+        # Whether a consumer reads on depends on timing, so a busy machine may need more than four histories.
+        if seed >= 3 and counts["read-on"]:
+            break
+
+    print(f"{seed + 1} histories: a consumer read on {counts['read-on']} times during {counts['slow']} slow calls")
+    assert counts["read-on"] > 0
 
 
 def run_campaign(directory: Path, processes: Processes, service: Service) -> None:
@@ -39,6 +48,17 @@ def serve_without_order(location: str, clock: Clock) -> None:
 def test_event_that_does_not_wait_for_its_stream_is_out_of_order(tmp_path: Path, processes: Processes) -> None:
     with pytest.raises(ViolationError, match=r"^out of order"):
         run_campaign(tmp_path, processes, serve_without_order)
+
+
+def serve_past_failed_retries(location: str, clock: Clock) -> None:
+    pytest.MonkeyPatch().setattr(answers, "blocks_retries", lambda *_: False)
+    serve(location, clock)
+
+
+@pytest.mark.slow(nightly=True)
+def test_retry_that_passes_a_failed_one_is_out_of_order(tmp_path: Path, processes: Processes) -> None:
+    with pytest.raises(ViolationError, match=r"^retry out of order"):
+        run_campaign(tmp_path, processes, serve_past_failed_retries)
 
 
 @pytest.mark.slow(nightly=True)
