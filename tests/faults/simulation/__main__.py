@@ -3,6 +3,7 @@
 import argparse
 import sys
 import time
+from collections import Counter
 
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
@@ -42,10 +43,15 @@ def main() -> None:
             print(*simulation.trace, sep="\n")
         return
     seed, steps, end = options.first, 0, time.process_time() + options.seconds
+    coverage: Counter[str] = Counter()
     while time.process_time() < end:
-        steps += workload(seed).run()
+        simulation = workload(seed)
+        steps += simulation.run()
+        coverage.update(simulation.coverage)
         seed += 1
     print(f"{seed - options.first} seeds from {options.first}, {steps:,} steps: no violations")
+    for situation, count in coverage.items():
+        print(f"{situation}: {count:,}")
 
 
 if __name__ == "__main__":

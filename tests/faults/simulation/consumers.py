@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from operator import methodcaller
 from typing import Any, Final
 
@@ -13,12 +14,20 @@ from journal._store import Row
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
+from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events
 from tests.support.stubs import Boom
 
 CATCH_UP_STEPS_MAX: Final = 5_000
 """Without faults, the consumers reach the end of the log within this many steps."""
+SLOW_STEPS_MAX: Final = 200
+"""A slow effect leaves time to append, read and run another event, and to save the cursor."""
+LATE_STREAMS: Final = (*STREAMS, "refunds", "parcels")
+LATE_EVENTS_MAX: Final = 12
+"""Bounds the events that arrive during slow effects, since each of them can have a slow effect too."""
+READ_ON: Final = "events started by reading on"
+"""Such an event was appended after the start of an effect that the same consumer is still running."""
 
 
 class ConsumerSimulation(EffectSimulation):
@@ -33,6 +42,17 @@ class ConsumerSimulation(EffectSimulation):
         self._ever_applied: set[int] = set()
         self._was_rebuilt = False
         self._last_calls: dict[tuple[Process, str], Call] = {}
+        self._late_events = 0
+        self._is_live = self.setting("live", False, True)
+        """Whether effects are slow and faults are rare, so that a concurrent consumer's round lasts."""
+        if self._is_live:
+            self._stream = None
+            self._settings = {"steps": 1_500} | self._settings
+            self._fault_levels = (0.0, 0.0, 0.0, 0.02)
+            self.event_probabilities = (0.005, 0.02)
+            self._consume()
+            self._append_late_event()
+        self.coverage[READ_ON] = 0
         self._calls_max += 2 * self._processes_max
         consumers: Events = {self._consume: (8,), self._project: (8,), self._rebuild: (0, 1), self.restore: (0, 1)}
         return super().set_up() | consumers
@@ -55,11 +75,19 @@ class ConsumerSimulation(EffectSimulation):
 
     def _check_cursors(self) -> None:
         for row in self._events(read_cursor(self.store, "consume")):
-            for provider in self.providers_of(row.record):
-                has_settled = any(event.record.phase in SETTLED for event in self.audit.events[provider.key])
-                self.check(has_settled, "saved cursor is past an unsettled effect", provider.key)
+            self._check_settled(row, "saved cursor is past an unsettled effect")
         for row in self._events(read_cursor(self.store, "project")):
             self.check(row.position in self._ever_applied, "saved cursor is past an unapplied event", row.position)
+
+    def _check_order(self, event: Committed) -> None:
+        for row in self._events(event.position - 1):
+            if row.record.stream == event.stream:
+                self._check_settled(row, "event started ahead of an earlier one of its stream")
+
+    def _check_settled(self, row: Row, violation: str) -> None:
+        for provider in self.providers_of(row.record):
+            has_settled = any(event.record.phase in SETTLED for event in self.audit.events[provider.key])
+            self.check(has_settled, violation, provider.key)
 
     def _serve(self, name: str, **options: Any) -> None:
         process = self.any_process()
@@ -77,12 +105,46 @@ class ConsumerSimulation(EffectSimulation):
         self._last_calls[process, name] = self.calls[-1]
 
     def _consume(self) -> None:
+        concurrency = self.random.choice((2, 4) if self._is_live else (1, 1, 4))
+        running: list[tuple[Provider, int]] = []  # Each effect has the head at its start.
+
+        def run(provider: Provider) -> Any:
+            effect = (provider, self.audit.head)
+            running.append(effect)
+            try:
+                proof = provider.run()
+                if self._is_live and provider.run_timeout is None:
+                    self._delay_reply()
+                return proof
+            finally:
+                running.remove(effect)
+
         def intents(event: Committed) -> list[Intent]:
             self.may_raise()
-            return [provider.intent for provider in self.providers_of(event)]
+            if not current_call.get().process.is_killed:
+                self._check_order(event)
+                # After its `run_timeout`, an effect can outlast its round.
+                heads = [head for provider, head in running if provider.run_timeout is None]
+                self.coverage[READ_ON] += any(head < event.position for head in heads)
+            return [provider.intent_with(partial(run, provider)) for provider in self.providers_of(event)]
 
-        concurrency = self.random.choice((1, 1, 4))
         self._serve("consume", intents=intents, start="beginning", on_uncertain="continue", concurrency=concurrency)
+
+    def _delay_reply(self) -> None:
+        """Keep an effect running while two more events arrive."""
+        for _ in range(2):
+            if self.has_faults and not current_call.get().process.is_closing:
+                self._append_late_event()
+                pause(self.random.randrange(SLOW_STEPS_MAX))
+
+    def _append_late_event(self) -> None:
+        if self._late_events == LATE_EVENTS_MAX:
+            return
+        self._late_events += 1
+        stream = self.random.choice(LATE_STREAMS)
+        op_id = f"late-{self._late_events}"
+        self.providers[stream, op_id, 0] = Provider(self, (stream, op_id, 0))
+        self._append(stream, [op_id])
 
     def _project(self) -> None:
         previous = 0

@@ -6,6 +6,7 @@ import abc
 import math
 import traceback
 from asyncio import CancelledError
+from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -62,9 +63,11 @@ class Simulation(Scheduler, abc.ABC):
         self.providers: dict[Any, Provider] = {}
         self.uses_time = self._settings.get("time", self.chance(0.6))
         """Whether effects have `grace`, `run_timeout` or windows. The clock then never goes back."""
+        self.coverage: Counter[str] = Counter()
+        """How often each situation has occurred that a campaign must include."""
         self.has_faults = True
         # One frequent fault hides the others, so each simulation has its own mix.
-        self._fault_levels = choose(((0.0,), (0.0, 0.0, 0.02, 0.1), (0.0, 0.02, 0.1, 0.3)))
+        self._fault_levels: tuple[float, ...] = choose(((0.0,), (0.0, 0.0, 0.02, 0.1), (0.0, 0.02, 0.1, 0.3)))
         self.fault_probabilities: dict[str, float] = {"always-silent": self.setting("always-silent", 0, 0, 0, 0.8)}
         self._processes_max = self.setting("processes", 1, 2, 4)
         self._calls_max = self.setting("callers", 1, 4, 12)

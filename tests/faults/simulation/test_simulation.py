@@ -11,7 +11,7 @@ from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.composition.equivalences import check
 from tests.faults.simulation.composition.source import Action, Application, Callee, Event, Handler, Limit, Order
-from tests.faults.simulation.consumers import ConsumerSimulation
+from tests.faults.simulation.consumers import READ_ON, ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.scheduler import ViolationError
@@ -34,6 +34,15 @@ APPLICATIONS: Final = 140
 def test_invariants_hold(workload: type[Simulation], block: int) -> None:
     for seed in range(block, SEEDS[workload], BLOCKS):
         workload(seed).run()
+
+
+def test_sample_of_consumers_includes_reading_on() -> None:
+    for seed in range(SEEDS[ConsumerSimulation]):
+        simulation = ConsumerSimulation(seed)
+        simulation.run()
+        if simulation.coverage[READ_ON]:
+            return
+    pytest.fail("no consumer has read on")
 
 
 @pytest.mark.slow(nightly=True)
