@@ -58,7 +58,8 @@ class Campaign:
     """A context manager, within which the workers and the load run.
 
     A campaign that `is_long` adds what needs more than a few seconds: the concurrent, resent and forgotten events of
-    `notices.py`, and on LMDB a mirror, from which lost journals are restored.
+    `notices.py`, and on LMDB a mirror, from which lost journals are restored. With `only_consumes`, each call of the
+    ledger is a concurrent consumer.
     """
 
     def __init__(
@@ -70,6 +71,7 @@ class Campaign:
         *,
         asynchronous_failover: bool = False,
         is_long: bool = False,
+        only_consumes: bool = False,
         workers: int = 3,
         load: float = LOAD,
         bug: str | None = None,
@@ -89,7 +91,7 @@ class Campaign:
                 self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)
                 stack.callback(self._server.close)
                 self._server.start()
-            site = Site(str(directory / "journal"), self._provider.port, directory, is_long)
+            site = Site(str(directory / "journal"), self._provider.port, directory, is_long, only_consumes)
             own_site = site._replace(location=self._server.connect()[1]) if self._server else site
             self._site = own_site
             if own_site.mirror:
@@ -336,7 +338,6 @@ class Campaign:
             **self.coverage(),
             "ledger's backlog": behind,
             "stops of recover": dict(stops),
-            "overtaken recovers": events["ledger_overtaken"],
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
             "limits were full": self._checks().times_full(),

@@ -9,7 +9,7 @@ from journal.values import EffectRecord
 from tests.faults.chaos import ledger, notices, service
 from tests.faults.chaos.client import Client, Expectation
 from tests.faults.chaos.faults import Faults
-from tests.faults.chaos.provider import DEBIT, Entry
+from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, Entry
 
 TOLERANCE_SECONDS = 0.001  # for rounding
 JITTER_SECONDS = 1
@@ -172,7 +172,8 @@ class Checks:
 
     def ledger_counts(self) -> dict[str, int]:
         """Return how many effects the ledger has performed through each call of each API."""
-        counts = Counter(entries[0].request.text for entries in self.deliveries.values())
+        texts = [entries[0].request.text for entries in self.deliveries.values()]
+        counts = Counter(text.replace(CONCURRENT_CONSUMER, "consumer") for text in texts)
         return {f"{api} {call}": counts[f"{api} {call}"] for api in ledger.APIS for call in ledger.CALLS}
 
     def refusal_counts(self, sender: str) -> dict[str, int]:

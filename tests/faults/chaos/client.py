@@ -112,7 +112,7 @@ class Client:
         self._processes = processes
         self._service = Service(site)
         self.app = self._service.app
-        self.notices = notices.Notices(provider)
+        self.notices = notices.Notices(provider, faults.between)
         self.app.journal.head()  # Opening the journal starts the schedule, which must precede the first expected tick.
         self._next_tick = math.floor(time.time()) + 1
         self._numbers = itertools.count()
@@ -126,6 +126,7 @@ class Client:
             self._agenda.enter(0, 0, self._submit_next)
         if site.is_long:
             self._agenda.enter(0, 0, self.append_notices)
+            self._agenda.enter(0, 0, self._append_during_send)
             self._agenda.enter(0, 0, self._resend)
 
     @property
@@ -204,6 +205,15 @@ class Client:
         """Append two events to each of two streams, so that some may run at once and others may not."""
         for stream in self._rng.sample(notices.STREAMS, 2) * 2:
             patiently(partial(self.notices.append, self.app.journal, stream, time.time()))
+
+    def _append_during_send(self) -> None:
+        """Append a notice while a concurrent consumer waits for the provider. Few would arrive then by chance."""
+        if not self.is_submitting:
+            return
+        stream = self.notices.stream_to_read_on()
+        if stream is not None:
+            patiently(partial(self.notices.append, self.app.journal, stream, time.time()))
+        self._agenda.enter(0.05 if stream is None else 0.5, 0, self._append_during_send)
 
     def _order(self) -> None:
         self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))

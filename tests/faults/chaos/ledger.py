@@ -10,9 +10,9 @@ from functools import partial
 from typing import Any, Final
 
 from journal import App, Committed, Intent, Retry
-from journal.errors import CompactedCursorError, JournalBusyError, JournalClosedError, JournalUnavailableError
+from journal.errors import JournalBusyError, JournalClosedError, JournalUnavailableError
 from tests.faults.chaos import notices
-from tests.faults.chaos.provider import DEBIT, DeclinedError
+from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, DeclinedError
 from tests.faults.chaos.purchases import Placed
 
 CURSOR: Final = "ledger"
@@ -33,6 +33,8 @@ POLL_SECONDS_MAX: Final = 1
 TIMEOUT_SECONDS: Final = (0.2, 0.6, 1)
 """Most should pass during an event. On a busy machine, the shortest can pass before the first one."""
 BLOCK_SECONDS_MAX: Final = 1
+LONG_BLOCK_SECONDS_MAX: Final = 5
+"""In a long campaign, a consumer has time to catch up and then to read on."""
 CONCURRENCY: Final[tuple[dict[str, Any], ...]] = (
     {},
     {"concurrency": 4},
@@ -63,7 +65,14 @@ class Ledger:
     """Posts the orders to the provider. The text of each request names the API and the call that have sent it."""
 
     def __init__(
-        self, app: App, send: Callable[..., str], look_up: Callable[[], str], log: Callable[..., None], *, is_long: bool
+        self,
+        app: App,
+        send: Callable[..., str],
+        look_up: Callable[[], str],
+        log: Callable[..., None],
+        *,
+        is_long: bool,
+        only_consumes: bool,
     ) -> None:
         self.is_stopping = threading.Event()
         self._app = app
@@ -71,6 +80,7 @@ class Ledger:
         self._look_up = look_up
         self._log = log
         self._is_long = is_long
+        self._only_consumes = only_consumes
 
     def run(self) -> None:
         """Make random calls until `is_stopping` is set. Closing the app ends the last call."""
@@ -96,10 +106,12 @@ class Ledger:
     def _make_call(self, runner: asyncio.Runner) -> None:
         api = random.choice(APIS)
         (call,) = random.choices(list(CALLS), list(CALLS.values()))
+        concurrency = random.choice(CONCURRENCY) if self._is_long else {}
+        if self._only_consumes:
+            call, concurrency = "consumer", CONCURRENCY[1]
+        sender = CONCURRENT_CONSUMER if call == "consumer" and concurrency else call
         # Without `stream`, the calls also pass over the records of jobs, which retention deletes meanwhile.
-        options: dict[str, Any] = {"intents": partial(self._intents, api, call), "start": "beginning"}
-        if self._is_long:
-            options |= random.choice(CONCURRENCY)
+        options: dict[str, Any] = {"intents": partial(self._intents, api, sender), "start": "beginning", **concurrency}
         if call == "consumer":
             left_at = self._consume(options) if api == "sync" else runner.run(self._consume_async(options))
             self._log("ledger_block_left", left_at=left_at)
@@ -108,16 +120,10 @@ class Ledger:
         options["max_sleep"] = MAX_SLEEP
         if call == "recover with timeout":
             options["timeout"] = random.choice(TIMEOUT_SECONDS)
-        try:
-            if api == "sync":
-                settled = self._app.journal.recover(CURSOR, **options)
-            else:
-                settled = runner.run(self._app.journal_async.recover(CURSOR, **options))
-        except CompactedCursorError:
-            if not self._is_long:
-                raise
-            self._log("ledger_overtaken")  # Other workers have sent and forgotten a notice meanwhile.
-            return
+        if api == "sync":
+            settled = self._app.journal.recover(CURSOR, **options)
+        else:
+            settled = runner.run(self._app.journal_async.recover(CURSOR, **options))
         if settled.stopped is not None and settled.stopped.reason == "timeout":
             self._log("ledger_timed_out", ran=settled.ran)
 
@@ -135,7 +141,8 @@ class Ledger:
         return left_at
 
     def _linger(self) -> float:
-        self.is_stopping.wait(random.uniform(0, BLOCK_SECONDS_MAX))
+        seconds_max = LONG_BLOCK_SECONDS_MAX if self._is_long else BLOCK_SECONDS_MAX
+        self.is_stopping.wait(random.uniform(0, seconds_max))
         return time.time()
 
     def _intents(self, api: str, call: str, event: Committed) -> list[Intent]:

@@ -3,7 +3,7 @@
 import contextlib
 import itertools
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final, NamedTuple
@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from journal import Committed, Journal, Key, NotPerformed
 from journal.admin import Admin
 from journal.errors import SequenceConflictError
-from tests.faults.chaos.provider import Entry, Provider
+from tests.faults.chaos.provider import CONCURRENT_CONSUMER, Entry, Provider
 
 PREFIX: Final = "notices-"
 STREAMS: Final = tuple(f"{PREFIX}{customer}" for customer in ("ann", "bob", "cat"))
@@ -52,11 +52,16 @@ def other_events(journal: Journal) -> list[Committed]:
     return sorted(events, key=lambda event: event.position)
 
 
+def _is_final(entry: Entry) -> bool:
+    return bool(entry.receipt) or entry.outcome == "declined"
+
+
 class Notices:
     """The client's and the operator's part, and the checks. Each method can be repeated after an outage."""
 
-    def __init__(self, provider: Provider) -> None:
+    def __init__(self, provider: Provider, faults_between: Callable[[float, float, int], Sequence[object]]) -> None:
         self._provider = provider
+        self._faults_between = faults_between
         self._stored: list[Notice] = []
 
     def append(self, journal: Journal, stream: str, created_at: float) -> None:
@@ -68,6 +73,15 @@ class Notices:
         with contextlib.suppress(SequenceConflictError):  # An earlier try succeeded, and its ID is forgotten.
             position = journal.append(stream, Noticed(key), op_id=key, expected=sequence - 1).position
         self._stored.append(Notice(stream, sequence, position, created_at))
+
+    def stream_to_read_on(self) -> str | None:
+        """If a concurrent consumer is waiting for an answer, return a stream whose next notice could start at once."""
+        now = time.time()
+        if all(entry.answered_at < now for entry in self._sent_by_concurrent_consumers()):
+            return None
+        ended = {entry.request.key for entry in self._entries() if _is_final(entry) and entry.answered_at < now}
+        busy = {notice.stream for notice in self._stored if notice.key not in ended}
+        return next((stream for stream in STREAMS if stream not in busy), None)
 
     def resend(self, journal: Journal) -> None:
         """Resend each refused notice, and retry each resend that has failed."""
@@ -117,13 +131,23 @@ class Notices:
 
     def _order(self) -> Iterator[str]:
         predecessors = {each.key: key_of(each.stream, each.sequence - 1) for each in self._stored if each.sequence > 1}
-        ended: set[str] = set()
+        ended: dict[str, Entry] = {}
         for entry in self._entries():
             key = entry.request.key
             if key in predecessors and predecessors[key] not in ended:
                 yield f"{key} was sent ahead of {predecessors[key]}"
-            if entry.receipt or entry.outcome == "declined":
-                ended.add(key)
+            elif key in predecessors and self._overlaps(ended[predecessors[key]], entry):
+                yield f"{key} was sent ahead of the answer to {predecessors[key]}"
+            if _is_final(entry):
+                ended.setdefault(key, entry)  # A resend has no place in the order.
+
+    def _overlaps(self, first: Entry, second: Entry) -> bool:
+        """Return whether a worker sent `second` while it was waiting for the answer to `first`."""
+        pid = first.request.pid
+        if second.request.pid != pid or second.arrived_at >= first.answered_at:
+            return False
+        # After a fault, a lookup can settle an effect before its answer arrives.
+        return not self._faults_between(first.request.started_at, second.arrived_at, pid)
 
     def _remains(self, journal: Journal, forgotten: set[Notice]) -> Iterator[str]:
         """Check that the journal has exactly the events and effects of the other notices."""
@@ -146,10 +170,25 @@ class Notices:
         return {
             "delivered": len(delivered),
             "concurrent in one worker": overlaps,
+            "started by reading on": self.count_read_on(),
             "resent": len(declined & delivered),
             "forgotten": len(forgotten),
             "forgotten after a resend": len(declined & forgotten),
         }
+
+    def count_read_on(self) -> int:
+        """Count the notices that were both appended and sent while their consumer was running one other effect."""
+        created_at = {notice.key: notice.created_at for notice in self._stored}
+        keys = set()
+        for running, later in itertools.permutations(self._sent_by_concurrent_consumers(), 2):
+            key = later.request.key
+            is_within = running.arrived_at < created_at.get(key, 0) and later.arrived_at < running.answered_at
+            if is_within and later.request.pid == running.request.pid:
+                keys.add(key)
+        return len(keys)
+
+    def _sent_by_concurrent_consumers(self) -> list[Entry]:
+        return [entry for entry in self._provider.entries if entry.request.text.endswith(CONCURRENT_CONSUMER)]
 
     def _entries(self) -> list[Entry]:
         return [entry for entry in self._provider.entries if entry.request.action == NOTIFY]

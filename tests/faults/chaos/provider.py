@@ -20,6 +20,10 @@ LATENCY_SECONDS_MAX: Final = 0.2
 """The longest delay in each direction. A request can thus arrive after its sender has died."""
 WORK_SECONDS: Final = {"proof": 0.4}
 """Delays the answers to some actions, so that their calls overlap even on a busy machine."""
+CONSUMER_SECONDS: Final = 0.5
+"""Delays the answers to a concurrent consumer, so that it has time to read on."""
+CONCURRENT_CONSUMER: Final = "concurrent consumer"
+"""The end of the text of such a consumer's requests."""
 DEBIT: Final = "debit"
 """The action whose every repetition is declined, before the provider looks at the idempotency key."""
 FIRST_DEBITS: Final[tuple[Outcome, ...]] = ("reply lost", "request lost", "answered")
@@ -116,6 +120,8 @@ class Provider(socketserver.ThreadingTCPServer):
                 outcome = self._decide_debit(request.key)
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
             answered_at += WORK_SECONDS.get(request.action, 0)
+            if request.text.endswith(CONCURRENT_CONSUMER):
+                answered_at += CONSUMER_SECONDS
             if request.action != "lookup":
                 receipt = self._carry_out(request) if outcome in ("answered", "reply lost") else None
                 self.entries.append(Entry(request, outcome, receipt, arrived_at, answered_at))

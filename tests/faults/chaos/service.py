@@ -65,6 +65,7 @@ class Site(NamedTuple):
     provider_port: int
     directory: Path
     is_long: bool  # See `Campaign`.
+    only_consumes: bool = False
 
     @property
     def is_remote(self) -> bool:
@@ -414,7 +415,14 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
     app = Service(site, release, is_worker=True).app
     app.around_job(partial(note_owner, site, app, set()))
     port = site.provider_port
-    ledger = Ledger(app, partial(send, port), partial(look_up, port), FileLogger(site).error, is_long=site.is_long)
+    ledger = Ledger(
+        app,
+        partial(send, port),
+        partial(look_up, port),
+        FileLogger(site).error,
+        is_long=site.is_long,
+        only_consumes=site.only_consumes,
+    )
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         posting = BackgroundCall(ledger.run)
         signal.sigwait([signal.SIGTERM])

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 import journal
+from tests.faults.chaos import client
 from tests.faults.chaos.bugs import BUGS, LONG_BUGS
 from tests.faults.chaos.campaign import Campaign
 from tests.faults.chaos.notices import Notices
@@ -26,6 +27,23 @@ def test_jobs_survive_chaos_on_lmdb(processes: Processes, tmp_path: Path) -> Non
 def test_jobs_survive_chaos_on_postgres(processes: Processes, tmp_path: Path) -> None:
     with Campaign(processes, tmp_path, "postgres", seed=1) as campaign:
         campaign.inject_faults(3)
+        assert campaign.finish() == []
+
+
+def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
+    processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "RESEND_SECONDS_MAX", 1)
+
+    def has_read_on() -> bool:
+        with campaign.client.lock:
+            if not campaign.client.notices.undelivered():
+                campaign.client.append_notices()
+            return campaign.client.notices.count_read_on() > 0
+
+    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, only_consumes=True, workers=1, load=0) as campaign:
+        eventually(has_read_on)
+        campaign.workers[0].kill()
         assert campaign.finish() == []
 
 
