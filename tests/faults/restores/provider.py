@@ -123,8 +123,7 @@ class Provider:
         return [each["name"] for each in read_lines(self.directory / "deliveries") if each[field] == wanted]
 
     def _reach_outcome(self, order: Order) -> None:
-        # These routes commit the next intent with an outcome, so the kill would interrupt another order's call.
-        if order.route not in {"recover", "consume"} and self._take(order, "kill-unlogged"):
+        if self._take(order, "kill-unlogged"):
             logging.getLogger("journal").addFilter(lambda _: crash())
 
     def _take(self, order: Order, fault: str) -> bool:

@@ -108,12 +108,7 @@ class Campaign:
         with journal.open(self._location, readonly=True) as j:
             self._supervise(lambda: not list(j.unfinished()))
             for request in self._requests - earlier_requests:
-                # An intent that was committed in advance may have been withdrawn.
-                endings = [
-                    (each.phase, each.via)
-                    for each in j.history(request)
-                    if each.phase != "intent" and each.reason != "not-started"
-                ]
+                endings = [(each.phase, each.via) for each in j.history(request) if each.phase != "intent"]
                 assert endings == [("accepted", "run")], f"{request} was interrupted: {endings}"
 
     def fail_over_during(self, batch: list[Webhook], fail_over: Callable[[], None]) -> None:
