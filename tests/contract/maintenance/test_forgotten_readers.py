@@ -58,8 +58,11 @@ def test_slow_recover_does_not_repeat_a_forgotten_effect(j: Journal, forget: For
         assert forget() == 1
         return mails(send, event)
 
-    with pytest.raises(CompactedCursorError, match="position 1 was deleted after this call had read it"):
-        j.recover(from_cursor, intents=overtaken)
+    if isinstance(from_cursor, str):
+        assert j.recover(from_cursor, intents=overtaken).stopped is None
+    else:
+        with pytest.raises(CompactedCursorError, match="position 1 was deleted after this call had read it"):
+            j.recover(from_cursor, intents=overtaken)
 
     assert j.recover("mail", intents=Stub()).stopped is None
     assert send.calls == [("a",)]

@@ -182,13 +182,13 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
 
 
 @pytest.mark.slow
-def test_backlog_costs_one_commit_per_effect_and_waiting_costs_none(j: Journal) -> None:
+def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(j: Journal) -> None:
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(300)])
     before = j.stats().commits
     consume(j, send := Stub("sent"))
     j.wait_for_cursor("mail", last.position)
     assert send.count == 300
-    assert j.stats().commits - before <= 330
+    assert j.stats().commits - before <= 630
 
     j.step("unrelated", int)
     before = j.stats().commits

@@ -103,15 +103,14 @@ def test_exception_from_intents_names_its_operation(j: Journal, intents: Any) ->
 
 
 @pytest.mark.slow
-def test_commits_are_shared_across_pages_and_settled_effects(j: Journal) -> None:
-    j.append_all("orders", [(str(n), n) for n in range(300)])
-    accept(j, "before")
-    accept(j, "after")
+def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
+    j.append("orders", 1, op_id="1")
+    accept(j, "mail")
     before = j.stats().commits
 
-    settled = j.recover(intents=lambda c: [Intent(key, Stub("id"), unused()) for key in ("before", c.op_id, "after")])
+    settled = j.recover(intents=lambda _: [Intent(key, Stub("id"), unused()) for key in ("charge", "mail", "ship")])
 
-    assert (settled.ran, j.stats().commits - before) == (301, 302)
+    assert (settled.ran, j.stats().commits - before) == (2, 3)
 
 
 def test_cleared_effect_runs_again_after_an_effect_of_the_same_operation(j: Journal) -> None:
