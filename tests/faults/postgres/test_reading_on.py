@@ -134,11 +134,12 @@ def test_outcome_that_a_failover_has_lost_is_recorded_again_before_its_stream_co
 
 
 @pytest.mark.parametrize("api", APIS)
-@pytest.mark.parametrize("concurrency", [pytest.param(4, id="idle workers"), pytest.param(2, id="full")])
+@pytest.mark.parametrize("concurrency", [pytest.param(4, id="idle workers"), pytest.param(3, id="full")])
 def test_waiting_event_that_a_failover_has_lost_does_not_start(
     proxy: Proxy, copy_server: Callable[[str], Restore], payments: Payments, concurrency: int, api: str
 ) -> None:
     with open_with(api, proxy.url) as j, payments.consumer(j, concurrency=concurrency):
+        payments.start(j, "eve/charge")  # This keeps the cursor in place. A save would also reveal the failover.
         payments.start(j, "ann/charge")
         append(j, "ann/kept")
         fail_over = copy_server("replica")
@@ -150,10 +151,14 @@ def test_waiting_event_that_a_failover_has_lost_does_not_start(
         last = append(j, "bob/charge", "ann/refund")  # Only Bob repeats his lost request.
         payments.release("ann/charge")
         wait_until(lambda: "ann/charge" in accepted(j))
+        time.sleep(0.2)  # This gives the waiting events time to start.
+        during_the_round = payments.sent()
         payments.release("bob/charge")
+        payments.release("eve/charge")
         wait_for_cursor(j, last)
 
-        assert payments.sent() == ["ann/charge", "bob/charge", "ann/kept", "ann/refund"]
+        assert during_the_round == ["eve/charge", "ann/charge", "bob/charge"]
+        assert payments.sent() == [*during_the_round, "ann/kept", "ann/refund"]
         assert accepted(j) == set(payments.sent())
         assert list(j.verify()) == []
 
