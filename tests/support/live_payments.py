@@ -30,7 +30,7 @@ class Payments:
         self._directory = directory
 
     def consumer(self, j: Journal, **options: Any) -> contextlib.AbstractContextManager[object]:
-        options = {"intents": self.intents, "concurrency": 4} | options
+        options = {"intents": self.intents, "concurrency": 4, **options}
         return j.consumer(NAME, start="beginning", ordered_by=self._order, retry=RETRY, **options)
 
     def intents(self, event: Committed) -> list[Intent]:

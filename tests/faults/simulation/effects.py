@@ -27,7 +27,7 @@ class EffectSimulation(Simulation):
     """Appends operations, and runs their effects both directly and through `recover`."""
 
     name = "effects"
-    event_probabilities = (0.05, 0.1, 0.3)
+    event_probabilities: tuple[float, ...] = (0.05, 0.1, 0.3)
 
     def set_up(self) -> Events:
         self._op_ids = [f"op-{number}" for number in range(self.random.choice((1, 2, 6)))]
