@@ -144,3 +144,22 @@ def test_ordinary_failure_after_interruptions_is_not_stuck_while_retries_remain(
         wait_until(lambda: "ZeroDivisionError" in (admin.status().cursors[0].error or ""))
 
     assert not admin.status().cursors[0].is_stuck
+
+
+def test_suspect_waits_for_the_events_before_it(reports: Reports) -> None:
+    reports.instead["huge"] = lambda: [export("huge", sys.exit)]
+    reports.crash(3)
+    reports.j.save_cursor("exports", 0, stream="reports")
+
+    def export_slowly() -> None:
+        reports.j.wait(reports.j.head(), timeout=0.05)
+        reports.done.append("appendix")
+
+    def note_start() -> list[Intent]:
+        reports.done.append("suspect")
+        return [export("huge", dict)]
+
+    reports.instead = {"first": lambda: [export("appendix", export_slowly)], "huge": note_start}
+    reports.j.recover("exports", intents=reports.intents, stream="reports", concurrency=4, ordered_by=None)
+
+    assert reports.done == ["first", "appendix", "suspect", "last"]

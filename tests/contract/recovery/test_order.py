@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Settled
-from tests.support.stubs import Boom, raising
+from tests.support.stubs import Boom, LogLine, RecordingLogger, raising
 from tests.support.threads import BackgroundCall, wait_until
 
 
@@ -139,6 +139,34 @@ def test_unusable_order_names_its_event_and_keeps_the_cursor_before_it(
 
     assert (bank.j.cursor("bank"), bank.sent) == (refund, ["ann charge", "ann refund"])
     assert bank.recover().ran == 2
+
+
+def test_no_event_overtakes_one_whose_order_is_unknown(bank: Bank) -> None:
+    *_, head = bank.append("bob charge", "bob refund")
+
+    def intents(event: Committed) -> Iterator[Intent]:
+        if event.op_id == "bob charge":
+            bank.j.wait(head, timeout=0.05)  # The refund's intent would end this wait.
+        yield from bank.intents(event)
+
+    with pytest.raises(KeyError):
+        bank.recover(intents=intents, ordered_by=lambda event: {"bob refund": "bob"}[event.op_id])
+
+    assert bank.sent == []
+
+
+def test_interrupt_after_the_last_outcome_of_a_worker_is_raised(open_journal: Callable[..., Journal]) -> None:
+    def interrupt(line: LogLine) -> None:
+        if line.event == "effect_accepted":
+            raise KeyboardInterrupt
+
+    bank = Bank(open_journal(logger=RecordingLogger(interrupt)))
+    bank.append("ann charge", "ann refund")
+
+    with pytest.raises(KeyboardInterrupt):
+        bank.recover()
+
+    assert bank.sent == ["ann charge"]
 
 
 @pytest.mark.parametrize("intents", ["intents", "generate"])

@@ -8,11 +8,13 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
+from journal._core.consumers import live
 from journal._core.consumers.ownership import OwnedCursor
 from journal._core.consumers.source import JournalSource
 from journal.admin import Admin
 from recovery.window import Window
 from tests.support.postgres import connect
+from tests.support.races import Races
 from tests.support.stubs import Boom, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
@@ -299,6 +301,7 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
         slow = bank.start_slow("bob charge", "bob receipt")
         first.open()
         wait_until(lambda: halts)
+        bank.j.wait(bank.j.head(), timeout=0.02)
         assert bank.log.named("consumer_failed") == []
         slow.open()
         wait_until(lambda: bank.log.named("consumer_failed"))
@@ -335,3 +338,69 @@ def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeyp
         first.open()
         wait_until(lambda: "bob charge" in bank.sent)
         second.open()
+
+
+def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.window._WAITING_BYTES_PER_WORKER", 1)
+    slow = bank.hold("ann charge")
+    for request in ("ann charge", "ann refund", "bob charge"):
+        bank.append(request)
+
+    with bank.consumer():
+        wait_until(lambda: "bob charge" in bank.sent)
+        slow.open()
+
+
+def test_intents_is_not_called_for_a_waiting_event_after_a_failure(bank: Bank, halts: list[object]) -> None:
+    seen = []
+
+    def intents(event: Committed) -> list[Intent]:
+        seen.append(event.op_id)
+        return bank.intents(event)
+
+    slow = bank.hold("ann charge")
+    bank.during["bob charge"] = failing = BlockingStub(NotPerformed("down"))
+    for request in ("ann charge", "bob charge", "ann refund"):
+        bank.append(request)
+    with bank.consumer(intents=intents):
+        wait_until(lambda: "ann refund" in bank.read)
+        failing.open()
+        wait_until(lambda: halts)
+        slow.open()
+        wait_until(lambda: bank.log.named("consumer_failed"))
+
+    assert seen == ["ann charge", "bob charge"]
+
+
+def test_event_that_a_stop_keeps_waiting_lets_a_later_running_one_finish(bank: Bank, halts: list[object]) -> None:
+    with bank.consumer():
+        control = bank.j._ctx.consumers["bank"].control
+        bank.during["ann charge"] = partial(wait_until, control.is_stopping)
+        bank.during["bob charge"] = partial(wait_until, lambda: halts)
+        bank.append("ann charge")
+        bank.append("ann refund")
+        bank.append("bob charge", "bob receipt")
+        wait_until(lambda: not bank.during)
+
+    assert bank.sent == ["ann charge", "bob charge", "bob receipt"]
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("facade", ["sync"], indirect=True)  # On an event loop, no worker can end at that moment.
+def test_event_that_ends_just_before_the_sleep_is_noticed(
+    bank: Bank, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bank.save_every(HOUR)
+    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", Stub(None))
+    slow = bank.hold("ann charge")
+    position = bank.append("ann charge")
+    handed_back = Stub(None)
+    races.after(live.LiveWalker, "_hand_back", handed_back)
+
+    def end_the_event() -> None:
+        slow.open()
+        wait_until(lambda: handed_back.count)
+
+    races.before(live, "stream_key", end_the_event)
+    with bank.consumer():
+        wait_until(lambda: bank.j.cursor("bank") == position)

@@ -11,6 +11,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Settled
 from journal.admin import Admin, CursorStatus
+from journal.errors import CompactedCursorError
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -353,3 +354,23 @@ def test_overtaken_call_continues_after_the_events_that_were_forgotten(mailer: M
     settled = mailer.recover_around(overtake)
 
     assert (settled.stopped, mailer.sent) == (None, ["ann", "bob", "cy"])
+
+
+def test_overtaken_call_raises_the_error_of_its_own_function(mailer: Mailer) -> None:
+    mailer.order("ann")
+
+    def intents(_: Committed) -> list[Intent]:
+        mailer.other.recover("mails", intents=mailer.intents)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        mailer.recover(intents=intents)
+
+
+def test_call_raises_if_its_saved_cursor_is_before_a_compacted_event(mailer: Mailer) -> None:
+    mailer.recover()
+    (position,) = mailer.order("ann")
+    mailer.j.compact("ann", position, past_cursors=["mails"])
+
+    with pytest.raises(CompactedCursorError):
+        mailer.recover()
