@@ -404,3 +404,18 @@ def test_event_that_ends_just_before_the_sleep_is_noticed(
     races.before(live, "stream_key", end_the_event)
     with bank.consumer():
         wait_until(lambda: bank.j.cursor("bank") == position)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_queued_retry_leaves_the_cursor_where_it_is(bank: Bank, concurrency: int) -> None:
+    bank.j.recover("bank", intents=bank.intents)
+    skipped = bank.append("ann charge")
+    bank.admin.skip_event("bank", skipped, force=True, **BY)
+    bank.append("bob charge")
+    bank.j.recover("bank", intents=bank.intents)
+    bank.admin.retry_consumer("bank", skipped=skipped, **BY)
+
+    with bank.consumer(concurrency=concurrency):
+        bank.j.wait_for_cursor("bank", bank.append("cat charge"))
+
+    assert bank.read == ["ann charge", "cat charge"]
