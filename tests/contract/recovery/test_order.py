@@ -1,5 +1,6 @@
 """With `concurrency`, the events of a stream stay in order, and reading stays close to the running events."""
 
+import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -153,6 +154,22 @@ def test_no_event_overtakes_one_whose_order_is_unknown(bank: Bank) -> None:
         bank.recover(intents=intents, ordered_by=lambda event: {"bob refund": "bob"}[event.op_id])
 
     assert bank.sent == []
+
+
+@pytest.mark.parametrize("event_type", ["login", "refund"])
+def test_event_whose_order_is_unknown_settles_only_after_the_earlier_ones(bank: Bank, event_type: str) -> None:
+    charge, _, last = bank.append("ann charge", f"ann {event_type}", "bob charge")
+    bank.hold("ann charge", until="bob charge")
+    customers = {"ann charge": "ann", "bob charge": "bob"}
+
+    def intents(event: Committed) -> list[Intent]:
+        is_due_refund = event.op_id == "ann refund" and "ann charge" in bank.sent
+        return bank.intents(event) if event.op_id in customers or is_due_refund else []
+
+    with pytest.raises(KeyError) if event_type == "refund" else contextlib.nullcontext():
+        bank.recover(intents=intents, ordered_by=lambda event: customers[event.op_id])
+
+    assert bank.j.cursor("bank") == (charge if event_type == "refund" else last)
 
 
 def test_interrupt_after_the_last_outcome_of_a_worker_is_raised(open_journal: Callable[..., Journal]) -> None:
