@@ -2,6 +2,7 @@
 
 Such a round ends only once the consumer is idle, or has halted and its workers have ended. That may take days, so the
 walk also does the work of a round's end: it saves the cursor, logs its counts, and notices if the cursor has changed.
+That pauses while the coordinator itself calls `intents`, or runs an event that may end the process.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from recovery.walker import Walker
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05
 """How soon a walk that has read all events saves its progress. Callers of `wait_for_cursor` are waiting for that."""
+_SEARCH_SECONDS: Final = 0.02
+"""The end of an event causes another search only this long after the previous one. New events cause one at once."""
 
 
 class LiveWalker(Walker[Committed, PlannedEffect]):
@@ -36,7 +39,8 @@ class LiveWalker(Walker[Committed, PlannedEffect]):
         self._ctx = ctx
         self._cursor = cursor
         self._sleeper = Watch()
-        self._has_slept = False  # since the last search for events
+        self._must_search = False
+        self._searched_at = ctx.monotonic()
         self._saved_at = ctx.monotonic()  # A check of the row counts too.
         self._has_lost_cursor = False
 
@@ -59,7 +63,7 @@ class LiveWalker(Walker[Committed, PlannedEffect]):
             yield from self._save_or_check()
         elif not reads_on:
             yield Block(self._sleeper, seconds)
-        elif self._has_slept:
+        elif self._must_search:
             yield from self._read_on()
         else:
             yield from self._watch_log(save_at)
@@ -100,10 +104,12 @@ class LiveWalker(Walker[Committed, PlannedEffect]):
         )
         if not self._ended:  # That worker has woken the previous watch.
             yield from ctx.wait(self._sleeper)
-        self._has_slept = True
+        # If workers keep ending the watches, none of them lasts long enough for a poll to find a new event.
+        self._must_search = not self._ended or ctx.monotonic() >= self._searched_at + _SEARCH_SECONDS
 
     def _read_on(self) -> Steps[None]:
-        self._has_slept = False
+        self._must_search = False
+        self._searched_at = self._ctx.monotonic()
         try:
             yield from self._source.seek_again(self._cursor.check_unchanged)
         except Exception as error:  # noqa: BLE001 - raised once the events that were read have ended
