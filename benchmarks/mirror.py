@@ -32,7 +32,7 @@ def _new_journal(parent: Path, *, has_mirror: bool) -> Iterator[journal.Journal]
     with tempfile.TemporaryDirectory(dir=parent) as directory:
         mirror = Path(directory, "mirror")
         mirror.mkdir()
-        with journal.open(Path(directory, "journal"), mirror=mirror if has_mirror else None) as j:
+        with journal.open(Path(directory, "journal"), mirror=mirror if has_mirror else None, create=True) as j:
             yield j
 
 

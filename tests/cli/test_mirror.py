@@ -46,7 +46,7 @@ def service() -> Iterator[Interpreter]:
 
 def sell(*items: str, path: Path = SHOP, mirror: Path | None = MIRROR) -> None:
     """Start the shop, take orders, and stop it."""
-    with journal.open(path, mirror=mirror) as j:
+    with journal.open(path, mirror=mirror, create=True) as j:
         for item in items:
             j.append("orders", item, op_id=item[:20])
 
@@ -137,6 +137,24 @@ def test_missing_volume_is_refused_and_the_advice_makes_an_unconfirmed_copy() ->
     assert contents(MIRROR) == before
 
 
+def test_restart_with_both_volumes_missing_creates_no_journal() -> None:
+    SHOP.mkdir()
+
+    with pytest.raises(FileNotFoundError, match="migrate --create"):
+        journal.open(SHOP, mirror=MIRROR)
+
+    assert contents(SHOP) == contents(MIRROR) == {}
+    succeed("store", "migrate", "--create", SHOP)
+    journal.open(SHOP, mirror=MIRROR).close()
+
+
+def test_override_creates_its_journal_even_with_a_mirror() -> None:
+    with journal.App("production", create=False).override(SHOP, mirror=MIRROR) as app:
+        app.journal.append("orders", "book", op_id="1")
+
+    assert orders() == ["book"]
+
+
 def test_original_that_returns_after_a_takeover_can_neither_write_nor_stop_the_mirror() -> None:
     sell("book")
     unmount(SHOP)
@@ -168,7 +186,7 @@ def test_takeover_is_refused_while_an_original_exists_at_another_path() -> None:
 
 
 def test_takeover_is_refused_while_the_lost_journal_is_open_even_after_an_outage() -> None:
-    with journal.open(SHOP, mirror=MIRROR) as j:
+    with journal.open(SHOP, mirror=MIRROR, create=True) as j:
         unmount(MIRROR)
         with pytest.raises(JournalUnavailableError):
             j.append("orders", "book", op_id="book")
@@ -567,7 +585,7 @@ def test_unsuitable_mirror_is_refused_before_the_journal_is_created(
     Path("photos/2026").mkdir(parents=True)
 
     with pytest.raises(error, match=message):
-        journal.open(path, mirror=mirror)
+        journal.open(path, mirror=mirror, create=True)
 
     assert not Path(path).exists()
 

@@ -115,7 +115,7 @@ def test_wrong_option_type_error_includes_name_and_value(
     assert not path.exists()
 
 
-@pytest.mark.parametrize("value", [0, 1, None, "no", ""])
+@pytest.mark.parametrize("value", [0, 1, "no", ""])
 @pytest.mark.parametrize("option", ["readonly", "create"])
 @pytest.mark.lmdb
 def test_boolean_option_rejects_other_types(

@@ -53,7 +53,7 @@ def logger() -> RecordingLogger:
 
 @pytest.fixture
 def j(open_journal: Open, mirror: Volume, logger: RecordingLogger) -> Journal:
-    return open_journal(mirror=mirror.path, logger=logger)
+    return open_journal(mirror=mirror.path, create=True, logger=logger)
 
 
 @pytest.fixture
@@ -63,7 +63,9 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def app(path: Path, mirror: Volume, logger: RecordingLogger, clock: ManualClock) -> Iterator[App]:
-    with contextlib.closing(App(path, mirror=mirror.path, logger=logger, clock=clock, concurrency=1)) as app:
+    with contextlib.closing(
+        App(path, mirror=mirror.path, create=True, logger=logger, clock=clock, concurrency=1)
+    ) as app:
         yield app
 
 
@@ -97,7 +99,7 @@ def test_mirror_with_another_history_is_logged_as_a_failed_mirror(
     j: Journal, mirror: Volume, logger: RecordingLogger, tmp_path: Path
 ) -> None:
     mirror.unmount()
-    journal.open(tmp_path / "other", mirror=mirror.path).close()
+    journal.open(tmp_path / "other", mirror=mirror.path, create=True).close()
 
     with pytest.raises(JournalUnavailableError) as caught:
         j.append("orders", {}, op_id="1")
@@ -132,7 +134,7 @@ def test_repeated_call_gets_the_kept_outcome_and_logs_pass_the_audit(
     open_journal: Open, mirror: Volume, path: Path, tmp_path: Path
 ) -> None:
     again = unused()
-    with open_journal(mirror=mirror.path, logger=cli.json_logger(tmp_path / "log")) as j:
+    with open_journal(mirror=mirror.path, create=True, logger=cli.json_logger(tmp_path / "log")) as j:
         end_during_outage(j, mirror, "m-1")
         with pytest.raises(JournalUnavailableError):
             j.effect("mail", run=again, reconcile=again)

@@ -32,7 +32,7 @@ def mirror(tmp_path: Path) -> Path:
 @pytest.fixture
 def j(path: Path, mirror: Path, clock: Clock) -> Iterator[Journal]:
     """Provide a journal that is compared with its mirror at the end."""
-    with force_mirrors(path.parent), journal.open(path, mirror=mirror, clock=clock) as j:
+    with force_mirrors(path.parent), journal.open(path, mirror=mirror, create=True, clock=clock) as j:
         yield j
 
 

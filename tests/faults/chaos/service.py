@@ -131,6 +131,7 @@ class Service:
         self.app = App(
             site.location,
             mirror=site.mirror,
+            create=True,
             state=stock.REDUCER,
             events=EVENTS,
             tags=[coupons.BY_CODE],

@@ -298,7 +298,7 @@ def verify(path: pathlib.Path) -> list[journal.values.Finding]:
 def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
     sends = [BlockingStub("m" * 1000) for _ in range(32)]
-    with journal.open(outside / "journal", mirror=disk) as j:
+    with journal.open(outside / "journal", mirror=disk, create=True) as j:
         calls = [BackgroundCall(partial(j.effect, ("mail", index), run=send)) for index, send in enumerate(sends)]
         for send in sends:
             send.wait_until_entered()
@@ -315,7 +315,7 @@ def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Pat
 def test_worker_continues_when_a_full_mirror_has_room_again(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
     sends = [BlockingStub("sent") for _ in range(40)]
-    app = journal.App(outside / "journal", mirror=disk, concurrency=32)
+    app = journal.App(outside / "journal", mirror=disk, create=True, concurrency=32)
 
     @app.effect(retry=journal.Retry(attempts=1))
     def mail(order: int) -> Any:
@@ -340,7 +340,7 @@ def test_worker_continues_when_a_full_mirror_has_room_again(disk: pathlib.Path, 
 
 def test_worker_waits_for_a_read_only_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
-    app = journal.App(outside / "journal", mirror=disk)
+    app = journal.App(outside / "journal", mirror=disk, create=True)
 
     @app.handler
     def double(number: int) -> int:

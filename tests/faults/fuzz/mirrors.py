@@ -34,7 +34,7 @@ def build_sample(root: Path) -> None:
     """Create a mirror of which a restore needs both files, its journal, and a copy that lacks the last commit."""
     sample = root / "live"
     (sample / "mirror").mkdir(parents=True)
-    with journal.open(sample / "journal", mirror=sample / "mirror") as j:
+    with journal.open(sample / "journal", mirror=sample / "mirror", create=True) as j:
         for event in EVENTS[:-2]:
             j.append("orders", event, op_id=event)
         with mock.patch.object(writer, "SLACK_BYTES", -(2**30)):

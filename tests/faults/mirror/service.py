@@ -77,12 +77,12 @@ def serve_with_recover(site: Site, slot: int) -> None:
         while j.recover("requests", intents=intents, start="beginning").stopped:
             time.sleep(POLL_SECONDS)
 
-    with journal.open(site.journal, **options_of(site)) as j:
+    with journal.open(site.journal, create=True, **options_of(site)) as j:
         store_webhooks(site, j, slot, partial(append, site, j), settle)
 
 
 def serve_with_app(site: Site, slot: int) -> None:
-    app = App(site.journal, **options_of(site))
+    app = App(site.journal, create=True, **options_of(site))
 
     @app.effect(retry=RETRY)
     def call_provider(request: str) -> int:

@@ -137,7 +137,7 @@ def test_tests_on_postgres_do_not_open_the_real_journal(runner: str, postgres_se
 
 
 def test_open_app_leaves_the_real_journal_only_while_tests_run() -> None:
-    configure({"LOCATION": "shop.journal", "OPTIONS": {"mirror": "shop.mirror"}})
+    configure({"LOCATION": "shop.journal", "OPTIONS": {"create": True, "mirror": "shop.mirror"}})
     Path("shop.mirror").mkdir()
     run(sys.executable, "-c", OWN_RUNNER)
     assert any(b"after the tests" in file.read_bytes() for file in Path("shop.mirror").iterdir())

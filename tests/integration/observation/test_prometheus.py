@@ -279,7 +279,7 @@ def test_held_jobs_are_not_counted_as_jobs_to_retry(tmp_path: Path) -> None:
 
 def test_metrics_show_a_missing_mirror_until_it_returns(tmp_path: Path) -> None:
     mirror, registry = Volume(tmp_path / "mirror"), CollectorRegistry()
-    with journal.open(tmp_path / "one", mirror=mirror.path) as j:
+    with journal.open(tmp_path / "one", mirror=mirror.path, create=True) as j:
         registry.register(JournalCollector(j))
         mirror.unmount()
         during = scrape(registry, tmp_path / "one")

@@ -28,4 +28,5 @@ KEEP_REPEATING = Edit("unfinished.py", '"bare-old": dict()', '"bare-old": dict(i
 
 EDITS: dict[str, list[Edit]] = {
     "v1.0.0rc3": [Edit("common.py", "lambda signal: function()", "function"), KEEP_REPEATING],
+    "v1.0.0rc4": [Edit("mirror.py", ".mkdir()\n", '.mkdir()\n    store_command("migrate", "--create", LOCATION)\n')],
 }

@@ -76,7 +76,7 @@ def _replace_journal(root: Path, phase: str, expectations: Expectations) -> Iter
 
 def _continue(root: Path, expectations: Expectations) -> Iterator[str]:
     """Open the journal and write to it. The mirror must then have the same rows, so that it survives the next loss."""
-    with journal.open(root / JOURNAL, mirror=root / MIRROR) as j:
+    with journal.open(root / JOURNAL, mirror=root / MIRROR, create=True) as j:
         j.append("notes", "after the failure", op_id="later")
     rows = read_rows(root / JOURNAL)
     yield from missing_writes(rows, expectations)

@@ -74,7 +74,7 @@ def run_with_failure(call: str, error: str, first: int, last: int, *, can_reopen
     with temporary_directory() as root:
         for name in (*DISKS, MIRROR):
             (root / name).mkdir()
-        journal.open(root / JOURNAL, mirror=root / MIRROR).close()
+        journal.open(root / JOURNAL, mirror=root / MIRROR, create=True).close()
         log = root / "log"
         inject = f"{call}:error={error}:when={first}..{last}"
         record([sys.executable, "-m", MODULE, str(root), str(can_reopen)], log, calls=f"write,{call}", inject=inject)

@@ -80,7 +80,7 @@ def work(root: Path, seed: int, emit: Callable[..., None]) -> None:
 
     emit("phase", "start")
     mirror.mkdir()
-    with journal.open(path, mirror=mirror, tags=[BY_KIND], grace=0) as j:
+    with journal.open(path, mirror=mirror, create=True, tags=[BY_KIND], grace=0) as j:
         emit("phase", "commits")
         with ThreadPoolExecutor() as pool:
             list(pool.map(service(j).work, KINDS))
