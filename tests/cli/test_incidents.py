@@ -274,7 +274,7 @@ def test_restore_is_confirmed_after_showing_what_it_affects(collector: Collector
         assert (result.exit_code, "lost records: 2." in result.stdout) == (status, True)
         assert "Effects without a lookup: debit." in result.stdout
 
-    (report,) = run_json("store", "confirm-restored", copy, "--reason", "checked")
+    (report,) = run_json("store", "confirm-restored", copy, "--without-logs", "--reason", "checked")
     assert (report["jobs"], report["without_lookup"], report["confirmed"]) == (2, ["debit"], True)
     assert [run("status", copy).exit_code, run("store", "confirm-restored", copy, "--reason", "again").exit_code] == [
         0,

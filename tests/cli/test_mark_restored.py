@@ -72,7 +72,7 @@ def test_effect_that_ran_during_the_snapshot_is_looked_up(path: Path, tmp_path: 
         snapshot = shutil.copytree(path, tmp_path / "snapshot")
 
         assert run(*MARK, snapshot).exit_code == 0
-        assert run("store", "confirm-restored", snapshot, "--reason", "snapshot").exit_code == 0
+        assert run("store", "confirm-restored", snapshot, "--without-logs", "--reason", "snapshot").exit_code == 0
 
         with journal.open(snapshot, grace=0) as j:
             j.effect("running", run=lambda: "sent again", reconcile=lambda: "found")

@@ -327,7 +327,7 @@ def test_journal_from_an_old_backup_needs_a_new_mirror_which_then_protects_it() 
     sell("tuesday")
     shutil.rmtree(SHOP)
     succeed("store", "restore", "backup", SHOP)
-    succeed("store", "confirm-restored", SHOP, "--reason", "back to Monday")
+    succeed("store", "confirm-restored", SHOP, "--without-logs", "--reason", "back to Monday")
 
     refusal("needs an empty directory")
     unmount(MIRROR)

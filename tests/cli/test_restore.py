@@ -232,9 +232,10 @@ def test_confirmation_does_not_repeat_the_preparations() -> None:
 
 
 @pytest.mark.usefixtures("intent")
-def test_confirmation_without_logs_states_the_risk() -> None:
-    assert "no logs were given" in run(*CONFIRM, "--dry-run").stderr
-    assert "can happen twice" in run(*CONFIRM).stderr
+def test_confirmation_without_logs_needs_the_option_and_states_the_risk() -> None:
+    assert "--without-logs" in run(*CONFIRM, "--dry-run").stderr
+    assert (run(*CONFIRM).exit_code, is_confirmed()) == (2, False)
+    assert "can happen twice" in run(*CONFIRM, "--without-logs").stderr
     assert "no logs were given" not in run(*CONFIRM, "--trust-lookups").output
 
 
@@ -492,7 +493,7 @@ def test_line_quoted_in_an_id_names_no_effect(app: App, intent: str) -> None:
 @pytest.mark.usefixtures("intent")
 def test_later_calls_add_logs_and_change_the_window() -> None:
     Path("old.gz").write_bytes(gzip.compress(LOG.read_bytes()))
-    assert "costs a lookup" in run(*CONFIRM).stdout
+    assert "costs a lookup" in run(*CONFIRM, "--without-logs").stdout
     assert isinstance(call("a", reconcile=lambda: "found"), journal.Uncertain)
 
     run_json(*CONFIRM, "--trust-lookups")

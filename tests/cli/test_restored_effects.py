@@ -35,7 +35,7 @@ def app(tmp_path: Path, copy: str) -> Iterator[App]:
 @contextmanager
 def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
     with app.override(copy):
-        app.journal.confirm_restored(logs=logs)
+        app.journal.confirm_restored(logs=logs, without_logs=not logs)
         yield
 
 
@@ -159,8 +159,8 @@ def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:
 
 def test_status_shows_the_window_until_it_ends(app: App, copy: str) -> None:
     with app.override(copy):
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
     assert "new effects look up first" in run("status", copy).stdout
     with app.override(copy):
-        app.journal.confirm_restored(look_up_for=0)
+        app.journal.confirm_restored(without_logs=True, look_up_for=0)
     assert "look up first" not in run("status", copy).stdout

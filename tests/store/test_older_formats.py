@@ -131,7 +131,7 @@ def test_job_whose_input_is_part_of_a_state_is_not_erased_alone(shop: Shop) -> N
 
 def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop, tmp_path: Path) -> None:
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     was_held = ["k", "not-performed", 2, 0, False, "", [], False, [], True]
     rows.commit(shop.j, rows=[(row_key("k"), msgspec.msgpack.encode(was_held))])
 

@@ -257,7 +257,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "vacuum": j.vacuum,
         "reindex": j.reindex,
         "restored": j.restored,
-        "confirm_restored": j.confirm_restored,
+        "confirm_restored": lambda: j.confirm_restored(without_logs=True),
         "read, from before": lambda: list(operations),
         "effects, from before": lambda: list(effects),
         "verify": lambda: list(j.verify()),

@@ -74,7 +74,7 @@ class Shop:
 def confirm_despite_gaps(j: journal.Journal, logs: list[Path], **options: Any) -> int:
     """Confirm like an operator who has no more files: at once, or with the number in the error. Return that number."""
     try:
-        j.confirm_restored(logs=logs, **options)
+        j.confirm_restored(logs=logs, without_logs=not logs, **options)
     except ValueError as error:
         advice = re.search(r"max_missing=(\d+)", str(error))
         if advice is None:

@@ -282,5 +282,5 @@ def test_unconfirmed_restore_holds_jobs(deploy: Deploy, tmp_path: Path) -> None:
     job = service.job(service.effect(send := Stub("ch_1")))
     service.recover(*[DAY] * 4)
     assert (status(job), send.count) == (("waiting", "restored"), 0)
-    service.app.journal.confirm_restored()
+    service.app.journal.confirm_restored(without_logs=True)
     assert service.recover().completed == 1

@@ -175,7 +175,7 @@ def test_later_confirmation_that_shortens_the_window_resumes_a_job(shop: Shop, p
     lose_shipment(provider)
     shop.clock.advance(1)
     assert place(shop, "new") == ["parked"]
-    shop.j.confirm_restored(look_up_for=0)
+    shop.j.confirm_restored(without_logs=True, look_up_for=0)
     assert work(shop) == ["completed"]
 
 
@@ -242,7 +242,7 @@ def test_hold_that_ends_just_before_the_job_is_parked_does_not_park_it(
 
     def end_hold_and_park(self: Any, *args: Any, **fields: Any) -> Any:
         monkeypatch.undo()
-        shop.j.confirm_restored(look_up_for=0)
+        shop.j.confirm_restored(without_logs=True, look_up_for=0)
         session = shop.app._opener.get()  # Another worker finds no job to wake, and deletes the notice.
         session.run(hold_notices.wake_batch(session.ctx))
         return park(self, *args, **fields)
@@ -320,7 +320,7 @@ def test_hold_that_ends_while_its_handler_is_not_deployed_resumes_the_job_later(
     lose_shipment(Provider(shop, is_async=False))
     shop.clock.advance(1)
     place(shop, "new")
-    shop.j.confirm_restored(look_up_for=0)
+    shop.j.confirm_restored(without_logs=True, look_up_for=0)
 
     other = App(shop.location, events=Placed, clock=shop.clock)
     other.handler(name="unrelated")(shop.send)

@@ -497,7 +497,7 @@ def test_restore_shows_its_jobs_and_the_effects_without_a_lookup(collector: Coll
         assert restore is not None
         assert (restore.jobs, restore.without_lookup) == (2, ["debit"])
         assert not admin.confirm_restored(expected_id="another", **BY)
-        assert admin.confirm_restored(expected_id=restore.id, **BY)
+        assert admin.confirm_restored(expected_id=restore.id, without_logs=True, **BY)
         assert (admin.status().restore, admin.confirm_restored(**BY)) == (None, False)
 
 

@@ -116,7 +116,7 @@ def test_running_worker_continues_every_timer_after_the_confirmation(shop: Shop)
     with shop.app.worker():
         wait_until(lambda: count_postponed(shop.app) == POSTPONED_JOBS)
         assert shop.sent == []
-        shop.j.confirm_restored()
+        shop.j.confirm_restored(without_logs=True)
         wait_until(lambda: set(shop.sent) == set(TIMERS))
 
 
@@ -131,7 +131,7 @@ def test_failover_under_a_running_worker_postpones_every_timer(postgres_url: str
             clock.advance(DAY)
             wait_until(lambda: count_postponed(app) == POSTPONED_JOBS)
             assert not renewed
-            app.journal.confirm_restored()
+            app.journal.confirm_restored(without_logs=True)
             wait_until(lambda: renewed == set(TIMERS))
 
 
@@ -218,7 +218,7 @@ def test_sleep_beside_a_busy_branch_ends_after_the_confirmation(shop: Shop, monk
     with app.worker():
         wait_until(lambda: "restored" in reasons)
         assert shop.sent == []
-        shop.j.confirm_restored()
+        shop.j.confirm_restored(without_logs=True)
         wait_until(lambda: status(job) == COMPLETED)
 
 
@@ -358,7 +358,7 @@ def test_repeated_job_replaces_a_postponed_one_with_debounce_and_follows_it_with
     debounced.submit("final", id="2")
     ordered.submit("second", id="2")
     app.recover()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     shop.clock.advance(60)
     app.recover()
@@ -378,7 +378,7 @@ def test_ticks_before_the_confirmation_follow_the_policy_for_missed_ticks(shop: 
     assert shop.sent == []
     assert [schedule.is_late for schedule in Admin(shop.j).status().schedules] == [False] * 3
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
 
     assert sorted(shop.sent) == ["all"] * 4 + ["latest", "overlap"]
@@ -417,7 +417,7 @@ def test_delay_that_has_elapsed_at_the_submission_waits_for_the_confirmation(sho
     app.recover()
     assert shop.sent == ["none"]
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert sorted(shop.sent) == ["async", "child", "date", "epoch", "none", "zero"]
 

@@ -116,7 +116,7 @@ def test_lookup_after_a_restore_leaves_the_rate_limit_to_the_attempt(
     job = fulfil.submit("1", id="1")
     app.journal.backup(tmp_path / "copy")
     with app.override(tmp_path / "copy"):
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         clock.advance(3_600)
         app.recover()
         clock.advance(60)

@@ -482,7 +482,7 @@ def test_command_that_a_restore_lost_leads_to_the_same_keys(new_app: NewApp, tmp
     app.journal.backup(tmp_path / "copy")
     assert app.recover().completed == 2
     with app.override(tmp_path / "copy"):
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         assert app.recover().completed == 2
 
     assert found[0].position != found[-1].position

@@ -157,7 +157,7 @@ def test_logged_idempotent_attempt_is_looked_up_when_new_effects_are_not(shop: S
 def test_idempotent_effect_that_was_refused_in_the_backup_is_retried_without_a_lookup(shop: Shop) -> None:
     be_refused(shop, idempotent="forever")
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     look_up(shop, idempotent="forever")
     assert outcome(shop) == "mail"
 
@@ -188,7 +188,7 @@ def test_cleared_effect_waits_for_the_confirmation_and_then_runs_without_a_looku
     with pytest.raises(journal.EffectUnresolvedError) as raised:
         shop.j.effect("k", run=shop.send)
     assert raised.value.reason == "restored"
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     look_up(shop)
     assert shop.sent == ["mail", "mail"]
 
@@ -197,7 +197,7 @@ def test_denying_the_attempt_in_the_backup_does_not_rule_out_a_lost_one(shop: Sh
     call(shop, lambda: 1 / 0)
     become_uncertain(shop)
     shop.lose(lambda: perform(shop, [deny, send]))
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     deny(shop)
     look_up(shop)
     assert shop.sent == ["mail"]
@@ -291,7 +291,7 @@ def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -
         return "found"
 
     shop.lose(lambda: send(shop))
-    shop.j.confirm_restored(trust_lookups=True)
+    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
     shop.j.effect("k", run=shop.send, reconcile=read_logs_and_find)
     assert (outcome(shop), lost_effects(shop)) == ("found", 0)
 
@@ -299,7 +299,7 @@ def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -
 @pytest.mark.parametrize("key", ["k", ("mail", 7)], ids=str)
 def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> None:
     shop.lose(lambda: shop.j.effect(key, run=shop.send))
-    shop.j.confirm_restored(trust_lookups=True)
+    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
     shop.j.effect(key, run=shop.send, reconcile=shop.find)
     assert shop.j.prune_effects(settled_before=shop.clock() + 1) == 1
     shop.j.confirm_restored(logs=shop.logs)
@@ -315,7 +315,7 @@ def test_later_logs_report_nothing_about_an_effect_that_happened_once(
     shop: Shop, lost: Action, redone: list[Action]
 ) -> None:
     shop.lose(lambda: lost(shop))
-    shop.j.confirm_restored(trust_lookups=True)
+    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
     perform(shop, redone)
     shop.j.confirm_restored(logs=shop.logs)
     assert (shop.sent, lost_effects(shop)) == (["mail"], 0)
@@ -324,7 +324,7 @@ def test_later_logs_report_nothing_about_an_effect_that_happened_once(
 
 def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop) -> None:
     shop.lose(lambda: send(shop, idempotent="forever"))
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     send(shop, idempotent="forever")
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.sent == ["mail", "mail"]
@@ -338,7 +338,7 @@ def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop)
 def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, readings: str) -> None:
     shop.lose(lambda: send(shop, idempotent=90))
     shop.rotate_log("older")
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()
     send(shop, idempotent=90)  # After 60 seconds, the provider ignores a duplicate.
@@ -365,7 +365,7 @@ def test_order_of_reading_the_logs_does_not_decide_whether_a_found_result_is_acc
 ) -> None:
     shop.lose(lambda: older(shop))
     shop.rotate_log("older")
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     perform(shop, newer)
     shop.restore()
     shop.rotate_log("newer")
@@ -402,7 +402,7 @@ def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(sho
 
 def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     send(shop, idempotent=600, reconcile=lambda: "another mail")
     assert outcome(shop) == "found-after-restore"
     shop.restore()
@@ -435,7 +435,7 @@ def test_call_with_changed_arguments_is_held_again_after_the_next_restore(shop: 
 
 def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     cursor = shop.j.head()
     shop.j.append("orders", Placed(), op_id="new")
     shop.j.confirm_restored(look_up_for=0)
@@ -446,7 +446,7 @@ def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> N
 
 def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
     def look_up_until(seconds: int) -> int | None:
-        shop.j.confirm_restored(look_up_for=seconds)
+        shop.j.confirm_restored(without_logs=True, look_up_for=seconds)
         restored = shop.j.restored()
         assert restored is not None
         return restored.look_up_until
@@ -459,13 +459,13 @@ def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
 def test_restore_can_be_confirmed_with_a_clock_at_zero(shop: Shop, tmp_path: Path) -> None:
     shop.j.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", clock=lambda: 0) as j:
-        j.confirm_restored()
+        j.confirm_restored(without_logs=True)
         assert j.effect("k", run=shop.send) == Accepted("mail", "run")
 
 
 def test_confirming_again_needs_no_write(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     shop.app.close()
     with journal.open(shop.location, readonly=True) as j:
         assert not Admin(j).confirm_restored(actor="ann", reason="to be sure")

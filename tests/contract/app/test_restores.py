@@ -32,7 +32,7 @@ def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
 
 def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     shop.j.effect("k", run=shop.send, reconcile=shop.find)
     assert (shop.sent, shop.doubt()) == (["mail"], ("found-after-restore", "mail"))
 
@@ -40,8 +40,8 @@ def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(sh
 @pytest.mark.parametrize("has_logs", [False, True])
 def test_found_result_is_accepted_if_it_is_logged_or_trusted(shop: Shop, has_logs: bool) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs if has_logs else (), trust_lookups=not has_logs)
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(logs=shop.logs if has_logs else (), without_logs=not has_logs, trust_lookups=not has_logs)
+    shop.j.confirm_restored(without_logs=True)
     assert shop.j.effect("k", run=shop.send, reconcile=shop.find) == Accepted("mail", "reconcile")
 
 
@@ -114,7 +114,7 @@ def test_job_parks_if_the_lookup_of_its_second_equal_call_finds_a_result(shop: S
     dun: Any = app.handler(name="dun")(lambda _: [remind("ann"), remind("ann")])
     dun.submit(Placed(), id="1")
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert (shop.sent, [job.status for job in app.jobs()]) == (["ann"], ["parked"])
 
@@ -133,7 +133,7 @@ def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str,
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
     app.recover()
     assert [job.status for job in app.jobs()] == ["waiting"]
-    shop.j.confirm_restored(logs=shop.logs if has_logs else ())
+    shop.j.confirm_restored(logs=shop.logs if has_logs else (), without_logs=not has_logs)
     app.recover()
     assert (shop.sent, [job.status for job in app.jobs()]) == (["mail"], [status])
 
@@ -171,10 +171,10 @@ def test_window_can_end_and_be_reopened(shop: Shop) -> None:
         return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda: "found") == Uncertain()
 
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     assert Admin(shop.j).status().look_up_until == shop.clock() + WEEK * 10**9
     shop.clock.advance(WEEK - 1)
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     assert looks_up()
     shop.clock.advance(1)
     assert not looks_up()
@@ -223,7 +223,7 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
     with mock.patch.object(lost_attempts, "Read", side_effect=AssertionError("an original journal needs no read")):
         assert commits("before") == 11
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     shop.clock.advance(WEEK)
     assert (commits("after"), lookup.call_count) == (11, 0)
 
@@ -320,7 +320,7 @@ def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop)
     checkout: Any = app.handler(name="checkout")(lambda _: pay(references[0]))
     checkout.submit(Placed(), id="7")
     shop.lose(app.recover)
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     references.reverse()
     app.recover()
     shop.restore()
@@ -332,7 +332,7 @@ def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop)
 
 def test_later_refusal_does_not_erase_a_logged_success(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     with pytest.raises(journal.EffectFailedError):
         shop.j.effect("k", run=refuse)
     shop.restore()
@@ -343,7 +343,7 @@ def test_later_refusal_does_not_erase_a_logged_success(shop: Shop) -> None:
 
 def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     shop.lose(lambda: [shop.j.effect(key, run=shop.send) for key in "ab"])
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     shop.j.effect("a", run=shop.send)
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
@@ -398,7 +398,7 @@ def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Sho
 
     shop.j.effect("k", run=back_up_and_send)
     shop.restore()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     assert shop.j.effect("k", run=shop.send) == Uncertain()
     shop.j.confirm_restored(logs=shop.logs)
     deny(shop)
@@ -463,7 +463,7 @@ def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
     mail = shop.app.effect(name="mail")(shop.send)
     notify: Any = shop.app.handler(name="notify")(lambda _: mail())
     shop.lose()
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     notify.submit(Placed(), id="1")
     with mock.patch.object(lost_attempts, "review", wraps=lost_attempts.review) as review:
         shop.app.recover()
@@ -507,7 +507,7 @@ def test_logs_that_are_added_after_a_refused_attempt_prevent_a_repeat(shop: Shop
         shop.j.recover(0, intents=lambda _: [Intent("k", run=run, **options)])
 
     shop.lose(lambda: call(shop.send))
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     call(refuse)
     shop.j.confirm_restored(logs=shop.logs)
     call(shop.send)

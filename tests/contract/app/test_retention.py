@@ -677,7 +677,7 @@ def test_copy_keeps_the_tombstones(shop: Shop, tmp_path: Path, how: str) -> None
     with contextlib.ExitStack() as stack:
         if how == "backup":
             shop.app.journal.backup(tmp_path / "copy")
-            stack.enter_context(shop.app.override(tmp_path / "copy")).journal.confirm_restored()
+            stack.enter_context(shop.app.override(tmp_path / "copy")).journal.confirm_restored(without_logs=True)
         else:
             shop.app.journal.reindex()
 

@@ -98,7 +98,7 @@ def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent
     work_for_days(shop)
     assert (status(job), send.count, find.count) == (("waiting", "restored"), 1, 0)
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert job.result(0) == "sent"
 
@@ -123,7 +123,7 @@ def test_cleanup_waits_for_the_confirmation(shop: Shop) -> None:
     work_for_days(shop)
     assert send.count == 1
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert (job.info().status, send.count) == ("cancelled", 2)
 
@@ -142,7 +142,7 @@ def test_direct_call_is_looked_up_neither_by_its_caller_nor_by_a_worker(shop: Sh
     work_for_days(shop)
     assert (raised.value.reason, find.count, shop.j.head()) == ("restored", 0, head)
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert [effect.proof for effect in shop.j.effects()] == ["found"]
 
@@ -159,7 +159,7 @@ def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: 
     work_for_days(shop)
     assert send.count == 1
 
-    shop.j.confirm_restored()
+    shop.j.confirm_restored(without_logs=True)
     app.recover()
     assert send.count == 2
 
@@ -191,7 +191,7 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
     wait_until(lambda: len(failed_rounds()) > 3)
     assert (send.count, find.count) == (0, 0)
 
-    j.confirm_restored()
+    j.confirm_restored(without_logs=True)
     wait_until(lambda: send.count == 2)
     shop.app.close()
     consumer.result()
@@ -237,6 +237,6 @@ def test_failover_just_before_a_background_lookup_does_not_use_it_up(postgres_ur
         app.recover()
         assert find.count == 0
 
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         app.recover()
         assert find.count == 1

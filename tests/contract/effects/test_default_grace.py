@@ -143,7 +143,7 @@ def test_any_answer_that_would_run_the_effect_waits_after_a_restore(
     open_default().backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     j = open_default(tmp_path / "copy")
-    j.confirm_restored()
+    j.confirm_restored(without_logs=True)
 
     assert retry_at(j, Stub(answer)) == START + GRACE
     clock.advance(GRACE)

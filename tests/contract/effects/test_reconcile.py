@@ -245,7 +245,7 @@ def test_restored_journal_looks_up_an_effect_whose_release_was_not_committed(
     times = [START]
     j.backup(tmp_path / "backup")
     restored = open_journal(tmp_path / "backup", clock=lambda: times[0])
-    restored.confirm_restored(look_up_for=0)
+    restored.confirm_restored(without_logs=True, look_up_for=0)
     with pytest.raises(EffectUnresolvedError):
         restored.effect("k", run=times.clear)  # Nothing can be recorded without the time.
     times.append(START)

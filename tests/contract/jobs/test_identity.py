@@ -666,7 +666,7 @@ def test_crash_does_not_get_a_job_past_a_modified_argument(site: Site, app: App,
     site.run()
     site.location = tmp_path / "copy"
     job = declare(site.deploy())
-    site.app.journal.confirm_restored()
+    site.app.journal.confirm_restored(without_logs=True)
     site.run()
 
     assert (status(job), site.done) == (("parked", "error"), ["b"])
@@ -740,7 +740,7 @@ def test_idempotency_key_stays_with_its_arguments_after_a_restore_and_retention(
     site.recover()
     site.location = tmp_path / "copy"
     job = payroll("bob", "ann")
-    site.app.journal.confirm_restored()
+    site.app.journal.confirm_restored(without_logs=True)
     for days in (0, 3, 5):  # Retention must keep the calls of a job that is still waiting.
         site.recover(after=days * 86_400)
     ann, bob = site.done[:2]

@@ -143,7 +143,7 @@ def test_effect_runs_if_the_restore_is_confirmed_during_its_call(
     job = add_handler(app, "remind", lambda _: mail()).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
     with app.override(tmp_path / "backup"):
-        races.before(calls.EffectInJob, "_after_unresolved", app.journal.confirm_restored)
+        races.before(calls.EffectInJob, "_after_unresolved", lambda: app.journal.confirm_restored(without_logs=True))
         site.recover()
 
         assert (status(job), site.done) == (COMPLETED, ["mail"])

@@ -190,7 +190,7 @@ def test_message_counts_if_it_is_delivered_again_before_a_restore_is_confirmed(
     assert {status(job) for job in (late, *jobs)} == {("waiting", "restored")}
     for job in jobs:
         assert job.deliver("approval", "approval")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     late.deliver("approval", "approval")
     site.run()
     assert [job.result(0) for job in (late, *jobs)] == [None, "approval", "approval"]

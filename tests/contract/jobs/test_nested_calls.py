@@ -156,7 +156,7 @@ def test_crash_does_not_get_a_job_past_a_caught_refusal(site: Site, app: App, tm
     site.run()
     site.location = tmp_path / "copy"
     job = declare(site.deploy())
-    site.app.journal.confirm_restored()
+    site.app.journal.confirm_restored(without_logs=True)
     site.run()
     assert status(job) == ("parked", "error")
     assert ADVICE in error_of(job)

@@ -47,7 +47,7 @@ def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
     restore(site, tmp_path / "backup")
     site.run()
     assert status(job) == ("waiting", "restored")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     site.run()
     assert site.done == ["reserve", 1, 2, "reserve"]
     assert child.job("c").result(0) == "found"
@@ -70,7 +70,7 @@ def test_job_that_an_intent_submits_looks_up_the_effects_that_a_restore_has_lost
     site.run()
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     app.journal.recover(intents=intents)
     site.run()
     assert site.done == ["7"]
@@ -108,7 +108,7 @@ def test_lost_tick_and_its_child_look_up_their_effects_after_the_confirmation(
     site.run(until=3600)
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored(look_up_for=0)
+    app.journal.confirm_restored(without_logs=True, look_up_for=0)
     site.run(until=60)
     assert (len(site.done), find.count) == (2, 2)
     site.run(until=3600)
@@ -135,7 +135,7 @@ def test_negative_answer_counts_from_the_grace_period_after_the_restore(
     runs = send.count
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored(look_up_for=0)
+    app.journal.confirm_restored(without_logs=True, look_up_for=0)
     site.recover(after=59)
     assert (status(job), send.count, find.count) == (("waiting", "grace"), runs, 1)
     site.recover(after=1)
@@ -155,7 +155,7 @@ def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, ap
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     site.run()
     assert (status(job), site.done) == (("parked", "retries-exhausted"), [])
 
@@ -168,7 +168,7 @@ def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, a
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["charge"])
 
@@ -190,7 +190,7 @@ def test_effect_that_was_only_looked_up_after_a_restore_does_not_run_on_another_
     job = fulfil.submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     site.recover()
     assert status(job) == ("waiting", "limit")  # The lookup has used up the rate.
 
@@ -222,7 +222,7 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
     app.journal.backup(tmp_path / "backup")
 
     restore(site, tmp_path / "backup")
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     for _ in range(2):
         call()
         site.clock.advance(59 / 2)

@@ -154,7 +154,7 @@ def test_job_that_is_created_after_a_restore_is_as_old_as_its_event(site: Site, 
     app.journal.backup(tmp_path / "copy")
 
     with app.override(tmp_path / "copy"):
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         site.clock.advance(30 * DAY)
         site.run()
 
@@ -374,7 +374,7 @@ def test_descendant_inherits_the_trace_ids_after_a_restore(site: Site, tmp_path:
     site.app.journal.backup(tmp_path / "copy")
 
     with site.app.override(tmp_path / "copy"):
-        site.app.journal.confirm_restored()
+        site.app.journal.confirm_restored(without_logs=True)
         site.recover()
 
         assert metadata_of_follow_up(site) == {"correlation_id": "7"}
@@ -466,7 +466,7 @@ def test_reaction_that_a_restore_has_lost_starts_at_the_end_of_the_backup(site: 
 
     app = site.deploy(events=Joined)
     app.reaction(Joined, name="welcome", start="end")(lambda event: site.done.append(event.stream))
-    app.journal.confirm_restored(look_up_for=0)
+    app.journal.confirm_restored(without_logs=True, look_up_for=0)
     site.recover()
 
     assert site.done == ["user/2"]

@@ -82,7 +82,7 @@ def test_entry_whose_delay_has_elapsed_waits_for_the_confirmation_of_a_restore(c
     cluster.recover()
     assert status(job) == ("waiting", "restored")
 
-    cluster.app.journal.confirm_restored()
+    cluster.app.journal.confirm_restored(without_logs=True)
     cluster.recover()
     assert job.result(0) == "renewed"
 
@@ -94,7 +94,7 @@ def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(clu
     pay = add_handler(cluster.app, "pay", lambda _: charge())
     with connect(cluster.location) as connection:
         old = pay.submit(1, id="old", connection=connection)
-        cluster.app.journal.confirm_restored(look_up_for=0)
+        cluster.app.journal.confirm_restored(without_logs=True, look_up_for=0)
         cluster.clock.advance(1)
         new = pay.submit(2, id="new", connection=connection)
     cluster.recover()
@@ -142,7 +142,7 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
     in_effect = app.effect(idempotent="forever")(submit)
     fulfil.submit("old", id="old")
     mark_restored(cluster.location)
-    app.journal.confirm_restored(look_up_for=0)
+    app.journal.confirm_restored(without_logs=True, look_up_for=0)
     cluster.clock.advance(1)
     fulfil.submit("new", id="new")
     cluster.run()

@@ -229,7 +229,7 @@ def test_root_in_the_future_does_not_avoid_the_lookup_after_a_restore(service: S
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
     with contextlib.closing(Service(tmp_path / "restored")) as restored:
-        restored.app.journal.confirm_restored(look_up_for=0)
+        restored.app.journal.confirm_restored(without_logs=True, look_up_for=0)
         restored.app.recover()
 
     assert (service.done, restored.done) == ([1], [])

@@ -264,7 +264,7 @@ def test_unconfirmed_restore_keeps_events(j: Journal, open_journal: Open, clock:
     copy = open_journal(tmp_path / "copy")
     assert "restore is not confirmed" in why_kept(copy)
 
-    copy.confirm_restored()
+    copy.confirm_restored(without_logs=True)
     assert forget(copy).events == 1
 
 

@@ -521,7 +521,13 @@ class Client:
 
     def confirm_restore(self) -> None:
         patiently(
-            partial(self._admin.confirm_restored, actor="operator", reason="all was submitted again", look_up_for=0)
+            partial(
+                self._admin.confirm_restored,
+                actor="operator",
+                reason="all was submitted again",
+                without_logs=True,
+                look_up_for=0,
+            )
         )
         assert (restored := patiently(self.app.journal.restored))
         assert restored.confirmed_at

@@ -128,7 +128,7 @@ class RestoreBackup(msgspec.Struct, frozen=True):
 
 def confirm(workspace: Workspace, injector: CrashInjector) -> None:
     with workspace.open() as j, injector.armed():
-        j.confirm_restored()
+        j.confirm_restored(without_logs=True)
 
 
 def confirm_without_crash(workspace: Workspace) -> None:

@@ -173,7 +173,7 @@ def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None
     service = Service(workspace, check_intent=False)
     with journal.open(path, events=Delivery, grace=0) as j:
         assert j.recover(intents=service.intents, on_uncertain="continue") == 0  # No found result is accepted yet.
-        j.confirm_restored()
+        j.confirm_restored(without_logs=True)
         settled = j.recover(intents=service.intents, on_uncertain="continue")
         return int(settled), settled.stopped.reason if settled.stopped else None
 

@@ -121,7 +121,7 @@ def test_outcome_that_a_failover_has_lost_is_recorded_again_before_its_stream_co
         payments.release("bob/charge")
         wait_until(lambda: "bob/charge" in accepted(j))
         fail_over()
-        j.confirm_restored(trust_lookups=True)
+        j.confirm_restored(without_logs=True, trust_lookups=True)
         last = append(j, "bob/refund")
         wait_until(lambda: halted.is_set() or found_the_charge)
         payments.release("ann/charge")
@@ -147,7 +147,7 @@ def test_waiting_event_that_a_failover_has_lost_does_not_start(
         payments.start(j, "bob/charge")
         assert "ann/lost" in payments.read
         fail_over()
-        j.confirm_restored(trust_lookups=True)  # From now on, the restore holds no effect.
+        j.confirm_restored(without_logs=True, trust_lookups=True)  # From now on, the restore holds no effect.
         last = append(j, "bob/charge", "ann/refund")  # Only Bob repeats his lost request.
         payments.release("ann/charge")
         wait_until(lambda: "ann/charge" in accepted(j))

@@ -134,7 +134,7 @@ class EffectSimulation(Simulation):
         if self.awaits_confirmation():
             for provider in providers:
                 provider.allowed += not provider.lookup  # Without logs, only a lookup finds a lost attempt.
-            self.finish("confirm", methodcaller("confirm_restored", look_up_for=0))
+            self.finish("confirm", methodcaller("confirm_restored", without_logs=True, look_up_for=0))
 
         stops = set()
         while (first := self.finish("recover", (recovery := Recovery(self)).run)).stopped:

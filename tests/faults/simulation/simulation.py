@@ -323,4 +323,4 @@ class Simulation(Scheduler, abc.ABC):
         if self.awaits_confirmation():
             for provider in set(self.providers.values()):
                 provider.allowed += 1
-            self.start("confirm", lambda j: j.confirm_restored(look_up_for=0))
+            self.start("confirm", lambda j: j.confirm_restored(without_logs=True, look_up_for=0))

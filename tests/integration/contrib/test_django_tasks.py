@@ -183,7 +183,7 @@ with app.override("restored.journal"):
     assert [job.status for job in app.jobs()] == ["pending"] * 2
     app.recover()
     assert [(job.reason, job.due_at) for job in app.jobs()] == [("restored", None)] * 2
-    app.journal.confirm_restored()
+    app.journal.confirm_restored(without_logs=True)
     app.recover()
     assert sorted(notes()) == ["1", "2"]
 """)

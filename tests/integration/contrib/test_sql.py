@@ -272,7 +272,7 @@ def test_concurrent_attempt_waits_for_the_first(
     app.journal.backup(tmp_path / "copy")  # It has the same keys, like a worker that is wrongly taken for dead.
     journal.restore(tmp_path / "copy", tmp_path / "restored")
     with contextlib.closing(App(tmp_path / "restored")) as other:
-        other.journal.confirm_restored()
+        other.journal.confirm_restored(without_logs=True)
         pay, pay_elsewhere = declare(app, client, on_postgres), declare(other, client, on_postgres)
         slow = BlockingStub("first" if commits else Boom())
         first = BackgroundCall(lambda: pay(1, slow))
@@ -575,7 +575,7 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
         app.recover()
     clock.advance(seconds)
     with open_app(loss) as app:
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         assert (app.recover().completed, on_sqlite.payments()) == (1, 1)
 
 

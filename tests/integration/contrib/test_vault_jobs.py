@@ -166,7 +166,7 @@ def test_restored_backup_cannot_reveal_a_shredded_subject(service: Service, tmp_
     journal.restore(tmp_path / "backup", tmp_path / "restored", clock=service.clock)
 
     with service.app.override(tmp_path / "restored"):
-        service.app.journal.confirm_restored()
+        service.app.journal.confirm_restored(without_logs=True)
         service.run()
         assert [job.result(timeout=0) for job in jobs] == ["forgotten", "sent"]
         [event] = service.app.journal.read("user-ann")

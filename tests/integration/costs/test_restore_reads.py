@@ -73,7 +73,7 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
         stack.callback(app.close)
         if is_restored:
             app.journal.backup(tmp_path / "copy")
-            stack.enter_context(app.override(tmp_path / "copy")).journal.confirm_restored()
+            stack.enter_context(app.override(tmp_path / "copy")).journal.confirm_restored(without_logs=True)
             clock.advance(3_600)
         app.recover()
         read_keys.clear()  # Opening a journal finds out whether it was restored.

@@ -27,6 +27,7 @@ ALTERNATIVES = {
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
     "skip": [["position", "--all"]],
     "cursor": [["--to", "--delete"]],
+    "store confirm-restored": [["--without-logs", "--logs"]],
     "store restore": [["path", "--mark"]],
 }
 """Each of these commands needs one parameter from each of its lists. The first is the default."""

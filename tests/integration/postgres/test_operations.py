@@ -162,7 +162,10 @@ def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
         assert run("store", "restore", "--mark", postgres_url).exit_code == 0
         with pytest.raises(journal.EffectUnresolvedError, match="restored"):
             j.effect("mail", run=lambda: "sent")
-        assert run("store", "confirm-restored", postgres_url, "--reason", "nothing was lost").exit_code == 0
+        assert (
+            run("store", "confirm-restored", postgres_url, "--without-logs", "--reason", "nothing was lost").exit_code
+            == 0
+        )
         assert j.effect("mail", run=lambda: "sent") == journal.Accepted("sent", "run")
 
 

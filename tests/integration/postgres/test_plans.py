@@ -238,7 +238,7 @@ def test_calls_read_few_rows_after_pg_restore(cluster: Cluster, meter: Meter) ->
         j = meter.open()
     with j:
         assert j.restored() is not None
-        j.confirm_restored()
+        j.confirm_restored(without_logs=True)
         measure_reads(j, meter)
         measure_writes(j, meter)
 

@@ -21,7 +21,12 @@ class Rename(NamedTuple):
     new: str
 
 
-RENAMES: dict[str, list[Rename]] = {}
+RENAMES: dict[str, list[Rename]] = {
+    "v1.0.0rc3": [
+        Rename("confirm_restored()", "confirm_restored(without_logs=True)"),
+        Rename("confirm_restored(look_up_for=", "confirm_restored(without_logs=True, look_up_for="),
+    ],
+}
 
 KEEP_REPEATING = Edit("unfinished.py", '"bare-old": dict()', '"bare-old": dict(idempotent="forever")')
 """These effects are older than the default period of 23 hours."""

@@ -305,7 +305,7 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path, has_name
             return "sent again"
 
         mail.reconcile(lambda to: f"<b>{to}")
-        app.journal.confirm_restored()
+        app.journal.confirm_restored(without_logs=True)
         for to in ("ann", "ben", "cat"):
             if has_name:
                 with pytest.raises(journal.EffectUncertainError):
