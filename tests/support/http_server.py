@@ -44,6 +44,11 @@ class Handler(BaseHTTPRequestHandler):
                     self.send_header(name, value)
                 self.end_headers()
                 self.wfile.write(b"reason")
+            case "quote the URL":
+                body = f"no route {self.path} with the parts {self.path.replace('/', ' ').replace('?', ' ')}".encode()
+                self.wfile.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+            case "echo the path":
+                self.wfile.write(f"{self.path}\r\n\r\n".encode())
             case "stay silent":
                 self.rfile.read()
             case "send garbage":

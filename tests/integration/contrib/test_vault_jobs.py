@@ -295,3 +295,21 @@ def test_async_service_uses_the_vault_in_threads(service: Service) -> None:
     assert {Sealed(**response.json()) for response in responses} == {service.seal()}
     assert service.sent == [MARKER]
     assert "no answer for ***" in str(greet.job("ann").info().error)
+
+
+def test_text_revealed_under_recover_is_masked(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    vault = Vault(sa.create_engine(f"sqlite:///{tmp_path}/keys.db", poolclass=sa.NullPool), [OLD_KEY])
+    vault.install()
+    vault.create("ann")
+    address = vault.seal("ann", MARKER)
+
+    def mail() -> None:
+        raise ValueError(f"no mailbox {vault.reveal(address)}")
+
+    with journal.open(tmp_path / "journal") as j:
+        j.append("users", "ann", op_id="1")
+        j.recover(intents=lambda event: [journal.Intent(event.effect_key("mail"), run=mail, idempotent="forever")])
+
+    written = caplog.text + (tmp_path / "journal/data.mdb").read_bytes().decode("latin-1")
+    assert "no mailbox ***" in written
+    assert MARKER not in written
