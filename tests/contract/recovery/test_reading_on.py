@@ -71,7 +71,7 @@ class Bank:
 
     def give_it_time(self) -> None:
         """Wait until the consumer has checked its cursor several times, and so has had the chance to read on."""
-        checks = []
+        checks: list[None] = []
         check = OwnedCursor.check_unchanged
         self._patch.setattr(OwnedCursor, "check_unchanged", lambda *arguments: checks.append(check(*arguments)))
         wait_until(lambda: len(checks) >= 5)

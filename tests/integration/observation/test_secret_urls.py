@@ -73,7 +73,8 @@ def use_every_api(path: Path, url: str, caplog: pytest.LogCaptureFixture) -> Non
                 j.effect("once", run=run, reconcile=partial(look_up, url))
         with contextlib.suppress(*FAILURES):
             j.run_effect("repeatable", run=run)
-        j.recover("batch", intents=one_intent("batch", run), start="beginning")
+        settled = j.recover("batch", intents=one_intent("batch", run), start="beginning")
+        assert MARKER not in str(settled.stopped)
         with j.consumer("live", intents=one_intent("live", run), start="beginning"):
             wait_until(lambda: has_failed(caplog))
 
