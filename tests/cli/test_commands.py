@@ -426,9 +426,20 @@ def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, o
     assert f"{options[-1]} needs a value before --dry-run" in found.stderr
 
 
-@pytest.mark.parametrize("option", ["--dry-run", "--dryrun", "--actor=ann"])
+@pytest.mark.parametrize(
+    "option",
+    ["--dry-run", "--dryrun", "--actor=ann", "--dry_run", "-dry-run", "-h", "\N{EN DASH}dry-run", "\N{EM DASH}help"],
+)
 def test_option_does_not_swallow_one_that_is_unknown_or_has_a_value(path: Path, option: str) -> None:
     found = run("skip", path, "payouts", "--all", "--dismiss", "--reason", option)
 
     assert found.exit_code == 2
     assert f"--reason needs a value before {option}" in found.stderr
+
+
+@pytest.mark.parametrize("reason", [["--reason", "-5"], ["--reason=-h"], ["--reason", "-see the ticket"]])
+def test_value_may_start_with_a_hyphen(path: Path, reason: list[str]) -> None:
+    with journal.open(path) as j:
+        j.append("visitors", 1, op_id="a")
+
+    assert run("erase", path, "--stream", "visitors", *reason).exit_code == 0
