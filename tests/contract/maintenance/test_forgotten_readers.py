@@ -13,6 +13,7 @@ from journal._core.log import past_states
 from journal.errors import CompactedCursorError
 from tests.support.races import Races
 from tests.support.stubs import Clock, Stub, unused
+from tests.support.threads import BackgroundCall
 from tests.support.usernames import Registered
 
 Open = Callable[..., Journal]
@@ -239,3 +240,37 @@ def test_new_name_is_told_how_to_begin_at_the_floor(
     j.recover("new", stream=stream, intents=partial(mails, send))
 
     assert send.calls == [("r1",)]
+
+
+@pytest.mark.parametrize("stream", [None, "user-1"])
+def test_new_projection_that_needs_forgotten_events_raises_and_holds_up_nothing(
+    j: Journal, forget: Forget, stream: str | None
+) -> None:
+    add_handled(j)
+    forget()
+
+    with pytest.raises(CompactedCursorError):
+        j.project("new", stream=stream, apply=Stub(), checkpoint=lambda: 0)
+
+    add_handled(j)
+    assert forget() == 1
+
+
+@pytest.mark.parametrize("stream, checkpoint", [(None, 1), ("other", 0)])
+def test_new_projection_that_needs_no_forgotten_event_starts(
+    j: Journal, forget: Forget, stream: str | None, checkpoint: int
+) -> None:
+    add_handled(j)
+    forget()
+    position = add_handled(j, stream="other")
+    applied = [checkpoint]
+
+    def apply(events: list[Committed]) -> None:
+        applied.extend(event.position for event in events)
+
+    running = BackgroundCall(lambda: j.project("new", stream=stream, apply=apply, checkpoint=lambda: applied[-1]))
+    j.wait_for_cursor("new", position)
+    j.close()
+    running.result()
+
+    assert applied == [checkpoint, position]
