@@ -5,13 +5,16 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
+from journal._storage.lmdb import locking
 from journal._storage.lmdb.mirror import writer
 from journal._support import files, system
 from journal.errors import (
@@ -24,6 +27,8 @@ from journal.errors import (
 from tests.support.cli import run, run_json
 from tests.support.interpreter import Interpreter
 from tests.support.lmdb_files import flip, in_child
+from tests.support.stubs import Stub
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub
 
 pytestmark = pytest.mark.not_on("win32", reason="Windows has no mirror")
 
@@ -195,6 +200,13 @@ def test_takeover_is_refused_while_the_lost_journal_is_open_even_after_an_outage
 
         with pytest.raises(JournalBusyError):
             journal.restore(MIRROR, SHOP, lossless=True)
+
+
+@pytest.mark.parametrize("name", ["mirror.0", "mirror.1"])
+def test_writer_locks_each_file_against_other_hosts(name: str) -> None:
+    """After a takeover, NFS would accept the old host's writes to a file that it had not locked."""
+    with journal.open(SHOP, mirror=MIRROR, create=True), (MIRROR / name).open("rb") as file:
+        assert not locking.lock_for_group(file.fileno(), 1)
 
 
 def test_lossless_restore_needs_a_mirror_and_a_directory() -> None:
@@ -375,6 +387,69 @@ def test_advice_for_a_lost_journal_does_not_trust_a_mirror_that_was_stopped_unno
     assert status()["restore_unconfirmed"]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("can_start_threads", [True, False])
+def test_writer_continues_after_a_stop_if_closing_hangs_or_no_thread_can_start(
+    service: Interpreter, can_start_threads: bool
+) -> None:
+    server_is_up = threading.Event()
+    real_close = os.close
+
+    def close(descriptor: int) -> None:
+        is_mirror = os.path.samestat(os.fstat(descriptor), (MIRROR / "mirror.0").stat())
+        real_close(descriptor)
+        if is_mirror:
+            assert server_is_up.wait(TIMEOUT_SECONDS), "the writer has waited for the stopped mirror"
+
+    with journal.open(SHOP, mirror=MIRROR, create=True) as j, pytest.MonkeyPatch.context() as patch:
+        service.run("from tests.support.cli import run; assert run('store', 'stop-mirror', path).exit_code == 0")
+        if can_start_threads:
+            patch.setattr(os, "close", close)
+        else:
+            patch.setattr(threading.Thread, "start", Stub(RuntimeError("can't start new thread")))
+
+        j.append("orders", "book", op_id="1")
+
+        server_is_up.set()
+    assert orders() == ["book"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "use_mirror",
+    [
+        pytest.param(sell, id="open"),
+        pytest.param(lambda: succeed("store", "stop-mirror", SHOP, "--forget"), id="forget"),
+        pytest.param(lambda: succeed("store", "start-mirror", SHOP, MIRROR), id="start"),
+    ],
+)
+def test_process_that_waits_for_a_stopped_mirror_does_not_block_writers(
+    service: Interpreter, monkeypatch: pytest.MonkeyPatch, use_mirror: Callable[[], object]
+) -> None:
+    sell("book")
+    succeed("store", "stop-mirror", SHOP)
+    unmount(MIRROR)
+    service.run("j = journal.open(path, wait_timeout=0)")
+    server = BlockingStub(None)
+
+    def ask_server(call: Callable[..., object], path: object, **options: object) -> object:
+        if MIRROR.name in str(path):
+            server()
+        return call(path, **options)
+
+    for name in ("lstat", "statvfs"):
+        monkeypatch.setattr(os, name, partial(ask_server, getattr(os, name)))
+    waiting = BackgroundCall(use_mirror)
+    server.wait_until_entered()
+    try:
+        service.run("j.append('orders', 'pen', op_id='pen')")
+    finally:
+        server.open()
+        waiting.result()
+
+    assert orders() == ["book", "pen"]
+
+
 def test_stopped_mirror_is_only_a_backup() -> None:
     sell("book")
     succeed("store", "stop-mirror", SHOP)
@@ -531,6 +606,22 @@ def test_killed_first_copy_is_reported_and_can_be_finished(service: Interpreter)
     follow(status()["mirror_problem"], "start-mirror")
     lose_and_restore()
     assert orders() == [*items, "pen"]
+
+
+@pytest.mark.needs("root")
+def test_start_refuses_a_file_of_another_user_but_not_of_the_journals_owner() -> None:
+    if os.geteuid():
+        pytest.skip("only root can change a file's owner")
+    sell("book", mirror=None)
+    (MIRROR / "mirror.1").touch()
+    os.chown(MIRROR / "mirror.1", 1234, -1)
+
+    assert "another user (ID 1234)" in fail("store", "start-mirror", SHOP, MIRROR)
+    refusal("another user")
+
+    assert not any(contents(MIRROR).values())
+    os.chown(SHOP / "data.mdb", 1234, -1)  # Now mirror.0 belongs to the caller, and mirror.1 to the service.
+    succeed("store", "start-mirror", SHOP, MIRROR)
 
 
 def test_start_on_a_small_disk_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -295,6 +295,25 @@ def verify(path: pathlib.Path) -> list[journal.values.Finding]:
     return list(journal.verify(path))
 
 
+def test_mirror_moves_to_a_replacement_disk_with_equal_inode_numbers(disk: pathlib.Path, outside: pathlib.Path) -> None:
+    mount("-o", f"remount,{LARGE}", str(disk))
+    path = outside / "journal"
+    with journal.open(path, mirror=disk, create=True) as j:
+        j.append("orders", {}, op_id="before")
+        copies = {file: file.read_bytes() for file in sorted(disk.iterdir())}
+        subprocess.run(["umount", "-l", str(disk)], check=True)
+        mount("-t", "tmpfs", "-o", LARGE, "none", str(disk))
+        for file, content in copies.items():  # Each tmpfs numbers its files in the order of their creation.
+            file.write_bytes(content)
+        j.append("orders", {}, op_id="after")
+
+    shutil.rmtree(path)
+    journal.restore(disk, path, lossless=True)
+
+    with journal.open(path) as j:
+        assert [event.op_id for event in j.read("orders")] == ["before", "after"]
+
+
 def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
     sends = [BlockingStub("m" * 1000) for _ in range(32)]
