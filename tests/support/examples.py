@@ -95,6 +95,7 @@ class Example(contextlib.ExitStack):
 
     def start(self, location: str | os.PathLike[str]) -> None:
         self.app = App(location, clock=self.clock)
+        self.app.journal.head()  # This creates the journal, which the service does not.
         self.environment["JOURNAL_URL"] = os.fspath(location)
         for _ in range(self._worker_count):
             self._start_worker()

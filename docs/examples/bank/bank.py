@@ -22,7 +22,9 @@ from journal.errors import (
 )
 
 accounts = Reducer(Account, evolve, Account, prefix="account-", events=Event)
-app = App(environ.get("JOURNAL_URL", "bank.journal"), state=accounts)
+app = App(
+    environ.get("JOURNAL_URL", "bank.journal"), create=False, state=accounts
+)
 
 # Commands
 

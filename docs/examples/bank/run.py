@@ -12,6 +12,8 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Debugging
 from uvicorn.config import LOGGING_CONFIG
 
+import journal
+
 
 class Mailbox(Debugging):
     async def handle_RCPT(  # noqa: N802 - aiosmtpd calls this name
@@ -29,6 +31,8 @@ class Mailbox(Debugging):
 
 
 if __name__ == "__main__":
+    # Only a demo creates its journal at startup. On a server, do so by hand.
+    journal.open(os.environ.get("JOURNAL_URL", "bank.journal")).close()
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
     smtp_port = int(sys.argv[2]) if sys.argv[2:] else 8025
     mail_server = Controller(

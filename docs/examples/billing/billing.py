@@ -11,7 +11,7 @@ from sqlalchemy import create_engine, text
 from journal import App, EffectFailedError, NotPerformed, current_attempt
 from journal.contrib import smtp, sql
 
-app = App(environ.get("JOURNAL_URL", "billing.journal"))
+app = App(environ.get("JOURNAL_URL", "billing.journal"), create=False)
 api = FastAPI(lifespan=app.lifespan)
 engine = create_engine(environ["DATABASE_URL"])
 webhook_secret = environ["STRIPE_WEBHOOK_SECRET"]

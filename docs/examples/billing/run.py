@@ -12,7 +12,11 @@ import uvicorn
 from providers import Providers, add_invoices, create_tables
 from uvicorn.config import LOGGING_CONFIG
 
+import journal
+
 if __name__ == "__main__":
+    # Only a demo creates its journal at startup. On a server, do so by hand.
+    journal.open(os.environ.get("JOURNAL_URL", "billing.journal")).close()
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
     providers = Providers(
         lambda event, description, _port: print(event, description, flush=True)

@@ -10,7 +10,7 @@ from pydantic import BaseModel
 from journal import App, EffectFailedError, NotPerformed
 from journal.contrib import smtp
 
-app = App(environ.get("JOURNAL_URL", "shop.journal"))
+app = App(environ.get("JOURNAL_URL", "shop.journal"), create=False)
 api = FastAPI(lifespan=app.lifespan)
 stripe.api_key = environ["STRIPE_KEY"]
 stripe.api_base = environ["STRIPE_URL"]

@@ -16,7 +16,7 @@ from journal import (
     current_attempt,
 )
 
-app = App(JOURNAL_LOCATION, state=bookings)
+app = App(JOURNAL_LOCATION, create=False, state=bookings)
 
 
 def same_booking(booking: str) -> str:

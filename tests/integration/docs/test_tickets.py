@@ -120,13 +120,14 @@ def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.Monk
 
 
 def test_one_command_serves_concurrent_bookings_with_complete_json_logs(start: Callable[..., Server]) -> None:
+    run_module("journal", "store", "migrate", "--create", "tickets.journal")
     with start("run.py") as server:
         server.wait_until_paid(*book_32_at_once(server))
 
     assert count_charges() == [1] * 32
     lines = [json.loads(line) for line in server.log.read_text().splitlines()]
     warnings = [line["message"].split()[0] for line in lines if line["levelname"] != "INFO"]
-    assert warnings == ["journal_created"]
+    assert warnings == []
     audit = cli.run("audit", "logs", "tickets.journal", str(server.log))
     assert audit.exit_code == 0, audit.output
 
