@@ -1,0 +1,34 @@
+"""Which effects without a job share a group, and so get one answer."""
+
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal.admin import Admin
+from tests.support.stubs import Stub
+
+KEYS = {
+    "effect_key": lambda event: event.effect_key(event.data),
+    "tuple": lambda event: (event.data, event.op_id),
+    "string": lambda event: f"{event.data}-{event.op_id}",
+}
+
+
+@pytest.mark.parametrize("store, kind", [*(("lmdb", kind) for kind in KEYS), ("postgres", "effect_key")])
+def test_group_has_one_consumer_and_action(
+    request: pytest.FixtureRequest, tmp_path: Path, store: str, kind: str
+) -> None:
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(KEYS[kind](event), Stub(TimeoutError()), idempotent=False, grace=0)]
+
+    with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")) as j:
+        j.append_all("shop", [("1", "mail"), ("2", "mail"), ("3", "machine")])
+        j.append("outlet", "mail", op_id="4")
+        for name in ["shop", "outlet"] * 4:
+            j.recover(name, stream=name, intents=intents, start="beginning", on_uncertain="continue")
+
+        groups = {each.op_id: each.group for each in Admin(j).attention()}
+
+    assert groups["1"] == groups["2"]
+    assert len({groups["1"], groups["3"], groups["4"]}) == 3
