@@ -71,7 +71,7 @@ def refused_payouts(location: str, count: int) -> Iterator[Callable[[], float]]:
 
 def _run(command: str) -> str:
     result = CliRunner().invoke(app, shlex.split(command)[1:], catch_exceptions=False)
-    if result.exit_code:
+    if result.exit_code and not result.stdout.startswith("An operator is needed."):
         raise RuntimeError(result.output)
     return result.stdout
 

@@ -1,6 +1,7 @@
 """Which effects without a job share a group, and so get one answer."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -8,7 +9,7 @@ import journal
 from journal.admin import Admin
 from tests.support.stubs import Stub
 
-KEYS = {
+KEYS: dict[str, Any] = {
     "effect_key": lambda event: event.effect_key(event.data),
     "tuple": lambda event: (event.data, event.op_id),
     "string": lambda event: f"{event.data}-{event.op_id}",

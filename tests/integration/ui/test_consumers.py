@@ -14,6 +14,7 @@ import journal
 from journal._core.consumers import cursor_actions
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
+from journal.testing import ManualClock
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.exports import Exports
 from tests.support.payouts import Payouts
@@ -324,3 +325,24 @@ def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
 
         assert text.count(f"Not attempted: it waits for the failed retry at position {ann.position}.") == 2
         assert "releases the retries that wait for it" in text
+
+
+@pytest.mark.needs("chromium")
+def test_overview_reports_a_run_of_refusals_and_an_old_skip(page: Page, tmp_path: Path) -> None:
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        refuse = Stub(PermissionError("403"))
+        return [journal.Intent(event.effect_key("mail"), refuse, idempotent=False, permanent=(PermissionError,))]
+
+    clock = ManualClock()
+    with journal.open(tmp_path, clock=clock) as j, mounted(j) as client:
+        j.append_all("orders", [(str(number), number) for number in range(10)])
+        j.recover("receipts", intents=intents)
+        event = j.append("orders", 10, op_id="10")
+        Admin(j).skip_event("receipts", event.position, actor="ana", reason="later", force=True)
+        clock.advance(7 * 86_400)
+
+        page.goto(str(client.base_url))
+        expect(page.locator("#attention")).to_contain_text("The last ten calls of mail were refused")
+        expect(page.locator("#attention")).not_to_contain_text("No effect needs attention")
+        page.locator(".notice", has_text="skipped for a week").get_by_role("link").click()
+        expect(page.locator("#history")).to_contain_text("ana: later")

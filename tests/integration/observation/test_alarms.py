@@ -1,0 +1,210 @@
+"""Refusals, skips and failures that need an operator only if they go on, and ordinary ones that never do."""
+
+import contextlib
+import random
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+import journal
+from journal import Committed, Intent, Journal, NotPerformed, Retry
+from journal.admin import Admin
+from journal.contrib.prometheus import JournalCollector
+from journal.testing import ManualClock
+from tests.support.cli import run, run_json
+from tests.support.stubs import Stub
+from tests.support.threads import wait_until
+
+BY: dict[str, Any] = {"actor": "ann", "reason": "checked"}
+DAY = 86_400
+PATIENT = Retry(attempts=1_000_000, initial=30 * DAY, maximum=30 * DAY)  # Only a test ends this delay.
+
+
+class RefusedError(Exception):
+    pass
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock(1_700_000_000 * 10**9)
+
+
+@pytest.fixture(params=["lmdb", "postgres"])
+def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
+    return tmp_path if request.param == "lmdb" else request.getfixturevalue("postgres_url")
+
+
+@pytest.fixture
+def j(location: Any, clock: ManualClock) -> Iterator[Journal]:
+    with journal.open(location, clock=clock) as opened:
+        yield opened
+
+
+def charges(event: Committed) -> list[Intent]:
+    outcome = {"paid": None, "refused": RefusedError("403"), "down": ConnectionError("503")}[event.data]
+    return [Intent(event.effect_key("charge"), Stub(outcome), idempotent="forever", permanent=(RefusedError,))]
+
+
+def sell(j: Journal, outcomes: list[str], shop: str = "shop") -> list[Any]:
+    events = [j.append(shop, outcome, op_id=f"order-{j.head()}") for outcome in outcomes]
+    j.recover(shop, stream=shop, intents=charges, start="beginning")
+    return events
+
+
+def needs_operator(j: Journal) -> bool:
+    return Admin(j).status().needs_operator
+
+
+def metric(j: Journal, name: str, **labels: str) -> float | None:
+    registry = CollectorRegistry()
+    registry.register(JournalCollector(j))
+    return registry.get_sample_value(name, {"path": j.path, **labels})
+
+
+def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> None:
+    sell(j, ["refused", "paid", *["refused"] * 9])
+    assert not needs_operator(j)
+
+    j.effect(("mail", 1), run=lambda: None)
+    sell(j, ["refused"], "outlet")
+
+    assert metric(j, "journal_effect_refused_in_a_row", effect="charge") == 1
+    j.close()
+    result = run("status", location)
+    assert result.exit_code == 1
+    assert "calls of 'charge' were refused" in result.stdout
+    assert run_json("status", location)[0]["refused_in_a_row"] == ["charge"]
+
+
+@pytest.mark.parametrize("ending", ["success", "answer", "dismissal"])
+def test_count_of_refusals_restarts(j: Journal, clock: ManualClock, ending: str) -> None:
+    first, *_ = sell(j, ["refused"] * 11)
+    if ending == "success":
+        sell(j, ["paid"])
+    elif ending == "answer":
+        Admin(j).resolve(first.effect_key("charge"), NotPerformed("refused"), **BY)
+    else:
+        Admin(j).dismiss_event("shop", first.position, **BY)
+    clock.advance(1)
+
+    sell(j, ["refused"] * 9)
+    assert Admin(j).status().refused_in_a_row == []
+    sell(j, ["refused"])
+    assert Admin(j).status().refused_in_a_row == ["charge"]
+
+
+def test_refusals_of_jobs_count_until_the_jobs_are_cancelled(location: Any) -> None:
+    app = journal.App(location)
+
+    @app.effect(idempotent="forever", permanent=(RefusedError,))
+    def charge(number: int) -> None:
+        raise RefusedError("403")
+
+    @app.handler()
+    def order(number: int) -> None:
+        charge(number)
+
+    with contextlib.closing(app):
+        admin = Admin(app.journal)
+        sell(app.journal, ["refused"] * 9)
+        order.submit(1, id="1")
+        app.recover()
+        assert admin.status().refused_in_a_row == ["charge"]
+
+        admin.apply(admin.preview("cancel", status="parked"), **BY)
+        assert not admin.status().needs_operator
+
+
+def test_only_the_last_records_are_searched_for_refusals(j: Journal) -> None:
+    sell(j, ["refused"] * 10)
+    j.append_all("views", [(f"a{number}", 0) for number in range(1_000)])
+    assert needs_operator(j)
+    j.append_all("views", [(f"b{number}", 0) for number in range(10)])
+    assert not needs_operator(j)
+
+
+def test_large_records_hide_only_the_refusals_before_them(j: Journal) -> None:
+    sell(j, ["refused"] * 10)
+    for number in range(10):
+        j.append("scans", "x" * 500_000, op_id=str(number))
+    assert not needs_operator(j)
+    sell(j, ["refused"] * 10)
+    assert needs_operator(j)
+
+
+def test_pruned_successes_do_not_join_refusals_into_a_run(j: Journal, clock: ManualClock) -> None:
+    sell(j, ["refused", "paid"] * 10)
+    clock.advance(2 * DAY)
+    assert j.prune_effects(settled_before=clock.now)
+    assert not needs_operator(j)
+
+
+def test_skipped_event_needs_an_operator_after_a_week(j: Journal, location: Any, clock: ManualClock) -> None:
+    sell(j, ["paid"])
+    event = j.append("shop", "down", op_id="2")
+    Admin(j).skip_event("shop", event.position, force=True, **BY)
+    clock.advance(7 * DAY - 1)
+    assert not needs_operator(j)
+
+    clock.advance(1)
+    assert needs_operator(j)
+    assert metric(j, "journal_consumer_long_skipped", cursor="shop") == 1
+    j.close()
+    assert "'shop' has been skipped for a week" in run("status", location).stdout
+
+    run("skip", location, "shop", event.position, "--dismiss", "--reason", "cancelled")
+    assert run("status", location).exit_code == 0
+
+
+def test_consumer_is_stuck_a_week_after_the_first_attempt(j: Journal, clock: ManualClock) -> None:
+    j.append("shop", "down", op_id="1")
+    clock.advance(30 * DAY)  # The age of the event does not count.
+    with j.consumer("shop", intents=charges, start="beginning", retry=PATIENT):
+        wait_until(lambda: Admin(j).status().cursors[0].error)
+        clock.advance(7 * DAY - 1)
+        assert not needs_operator(j)
+
+        clock.advance(1)
+        assert needs_operator(j)
+        assert "503" in str(Admin(j).status().cursors[0].error)
+
+
+def test_shop_with_one_decline_in_five_raises_no_alarm(j: Journal, clock: ManualClock) -> None:
+    cards = ["refused"] * 14 + ["paid"] * 56
+    random.Random(0).shuffle(cards)
+    for day in range(7):
+        sell(j, cards[day::7])
+        clock.advance(DAY)
+        assert not needs_operator(j)
+
+
+def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualClock) -> None:
+    def deliveries(event: Committed) -> list[Intent]:
+        def post() -> None:
+            if event.stream == "hooks/bob":
+                is_expired = (clock.now - event.at) / 1e9 >= 3 * DAY
+                raise RefusedError("expired") if is_expired else ConnectionError("503")
+
+        return [Intent(event.effect_key("post"), post, idempotent="forever", permanent=(RefusedError,))]
+
+    def wait_for_failure_at(op_id: str) -> None:
+        wait_until(lambda: op_id in (Admin(j).status().cursors[1].key or ()))
+
+    with (
+        j.consumer("ann", stream="hooks/ann", intents=deliveries, start="beginning", retry=PATIENT),
+        j.consumer("bob", stream="hooks/bob", intents=deliveries, start="beginning", retry=PATIENT),
+    ):
+        for day in range(7):
+            for number in range(11):
+                j.append("hooks/bob", {}, op_id=f"{day}-{number}")
+                j.append("hooks/ann", {}, op_id=f"{day}-{number}")
+            wait_until(lambda: Admin(j).status().cursors[0].position is None)
+            wait_for_failure_at(f"{max(day - 2, 0)}-0")
+            clock.advance(DAY)
+            if day >= 2:  # A whole day's events expire, with no success between them.
+                Admin(j).retry_consumer("bob", **BY)
+                wait_for_failure_at(f"{day - 1}-0")
+            assert not needs_operator(j)
