@@ -144,6 +144,20 @@ def _write_file(block: Block) -> None:
     pathlib.Path(block.title).write_text(block.text, encoding="utf-8")
 
 
+def run_commands(block: Block) -> None:
+    """Run the commands of a console block, which must all succeed."""
+    for command, expected in read_commands(block):
+        output = subprocess.check_output(["bash", "-c", command], stderr=subprocess.STDOUT, text=True)
+        check_output(block, expected, output)
+
+
+def edit(name: str, old: str, new: str) -> None:
+    """Replace text in one of the files that a page has written."""
+    source = pathlib.Path(name).read_text(encoding="utf-8")
+    assert old in source
+    pathlib.Path(name).write_text(source.replace(old, new), encoding="utf-8")
+
+
 def run_page(page: pathlib.Path) -> None:
     """Run the blocks of `page` in the working directory."""
     sys.path.insert(0, "")  # Let blocks import files that earlier blocks wrote.

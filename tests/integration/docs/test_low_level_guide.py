@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, check_no_mistakes, write_files
+from tests.integration.docs.pages import ROOT, check_no_mistakes, edit, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python, read_message, serve
 from tests.support.threads import wait_until
 
@@ -43,6 +43,8 @@ def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "docs/guides/low-level.md")
     pathlib.Path("feed.py").write_text(FEED, encoding="utf-8")
+    pathlib.Path("disk1").mkdir()
+    journal.open("disk1/bank.journal").close()
 
 
 def extend(name: str, text: str) -> None:
@@ -73,13 +75,13 @@ def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.Capt
 
 
 def test_rebuild_removes_the_events_that_a_restore_lost() -> None:
-    with serve("feed:api") as (_, client), journal.open("bank.journal") as j:
+    with serve("feed:api") as (_, client), journal.open("disk1/bank.journal") as j:
         pay(client, 5)
         j.backup("backup")
         lost = pay(client, 2)
         assert client.get(f"/balances?position={lost}").json() == {"ann": 7}
-    shutil.rmtree("bank.journal")
-    journal.restore("backup", "bank.journal")
+    shutil.rmtree("disk1/bank.journal")
+    journal.restore("backup", "disk1/bank.journal")
 
     with serve("feed:api") as (_, client):
         position = pay(client, 1)
@@ -105,7 +107,7 @@ def test_read_model_refuses_a_page_that_was_read_before_a_rebuild() -> None:
     program = """
 import journal, balances, payments
 view = balances.Balances()
-with journal.open(":memory:", **payments.OPTIONS) as j:
+with journal.open(":memory:", events=payments.Paid) as j:
     first, second = j.append_all("ann", [("1", payments.Paid(1)), ("2", payments.Paid(2))])
 view.checkpoint()
 view.apply([first])
@@ -121,7 +123,7 @@ except RuntimeError:
 
 
 def test_server_ends_if_a_consumer_raises(capfd: pytest.CaptureFixture[str]) -> None:
-    with journal.open("bank.journal") as j:
+    with journal.open("disk1/bank.journal") as j:
         with serve("server:api") as (server, client):
             client.get("/balances")
             j.delete_cursor("receipts")
@@ -133,10 +135,24 @@ def test_worker_finishes_its_running_effect_on_sigterm() -> None:
     extend("payments.py", "mailer.seconds = 0.5\n")
     mailer = FakeProvider("mail.db")
 
-    with journal.open("bank.journal") as j, python(*GUNICORN) as worker:
+    with journal.open("disk1/bank.journal") as j, python(*GUNICORN) as worker:
         j.append("ann", {"type": "paid", "cents": 5}, op_id="1")
         wait_until(mailer.history)
         worker.terminate()
 
         assert worker.wait(WAIT_SECONDS) == 0
         assert [effect.phase for effect in j.effects()] == ["accepted"]
+
+
+def test_worker_starts_and_retries_an_event_that_intents_rejects() -> None:
+    edit("payments.py", "    key = ", "    assert next(answers, True)\n    key = ")
+    extend("payments.py", "answers = iter([False])\n")
+    mailer = FakeProvider("mail.db")
+    with journal.open("disk1/bank.journal") as j:
+        j.append("ann", {"type": "paid", "cents": 5}, op_id="1")
+
+    with python(*GUNICORN) as worker:
+        wait_until(lambda: mailer.deliveries() or worker.poll())
+        worker.terminate()
+
+        assert worker.wait(WAIT_SECONDS) == 0

@@ -14,14 +14,15 @@ import httpx
 import pytest
 
 import journal
-from tests.integration.docs.pages import ROOT, check_output, read_blocks, read_commands, write_files
-from tests.integration.docs.processes import WAIT_SECONDS
+from tests.integration.docs.pages import ROOT, check_output, edit, read_blocks, read_commands, run_commands, write_files
+from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import programs
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/guides/service.md"
 BLOCKS = list(read_blocks(PAGE))
-COMMANDS = [(block, *command) for block in BLOCKS if block.language == "console" for command in read_commands(block)]
+CREATE, *INCIDENTS = [block for block in BLOCKS if block.language == "console"]
+COMMANDS = [(block, *command) for block in INCIDENTS for command in read_commands(block)]
 
 
 def shell(command: str) -> subprocess.CompletedProcess[str]:
@@ -49,8 +50,7 @@ def read(name: str) -> str:
 @contextlib.contextmanager
 def gunicorn(listener: socket.socket) -> Iterator[subprocess.Popen[bytes]]:
     [script] = [block.text for block in BLOCKS if "gunicorn server:api" in block.text]
-    preparation, command = script.replace("\\\n", "").splitlines()
-    shell(preparation)
+    command = script.replace("\\\n", "")
     arguments = shlex.split(command.replace("127.0.0.1:8000", f"fd://{listener.fileno()}"))
     arguments += ["--no-control-socket", "--error-logfile", "gunicorn.log"]
     with subprocess.Popen(arguments, pass_fds=[listener.fileno()], start_new_session=True) as server:
@@ -66,7 +66,7 @@ def wait_for_server_log(text: str, count: int) -> None:
 
 
 def wait_for_consumer() -> None:
-    with journal.open("payouts.journal") as j:
+    with journal.open("disk1/payouts.journal") as j:
         j.wait_for_cursor("payouts", list(j.read())[-1].position, timeout=WAIT_SECONDS)
 
 
@@ -78,13 +78,18 @@ def rotate_logs() -> None:
     subprocess.run([programs.logrotate(), "--force", "--state", "state", config], check=True)
 
 
-@pytest.mark.needs("logrotate")
-def test_each_seller_is_paid_once_through_all_incidents(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(autouse=True)
+def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    write_files(PAGE)
+    run_commands(CREATE)
+
+
+@pytest.mark.needs("logrotate")
+def test_each_seller_is_paid_once_through_all_incidents(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JOURNAL_LOG", "logs/operators.log")
     Path("gunicorn.log").touch()
-    write_files(PAGE)
 
     with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.ExitStack() as servers:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
@@ -113,5 +118,43 @@ def test_each_seller_is_paid_once_through_all_incidents(tmp_path: Path, monkeypa
         assert "another payout" in run("curl -sX PUT localhost:8000/payouts/p1?seller=bob&cents=1", address)
         assert read("mail.txt").split() == ["ann", "bob", "cy"]
         assert read("ledger.txt").split()[1::2] == ["500", "700", "900"]
-        assert shell("journal status payouts.journal").returncode == 0
-        assert shell("journal audit logs payouts.journal logs/*.log* --since 25h").returncode == 0
+        assert shell("journal status disk1/payouts.journal").returncode == 0
+        assert shell("journal audit logs disk1/payouts.journal logs/*.log* --since 25h").returncode == 0
+
+
+def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
+    with journal.open("disk1/payouts.journal") as j:
+        bad = j.append("payout/p1", {"cents": 500}, op_id="requested")
+    Path("logs/service.log").touch()
+
+    with serve("server:api") as (server, client):
+        wait_until(lambda: "consumer_failed" in read("logs/service.log") or server.poll())
+        assert server.poll() is None
+        assert client.put("/payouts/p2?seller=bob&cents=700").status_code == 202
+        assert "KeyError: 'seller'" in shell("journal status disk1/payouts.journal").stdout
+
+        skipped = shell(f"journal skip disk1/payouts.journal payouts {bad.position} --reason invalid")
+        assert skipped.returncode == 0, skipped.stderr
+        wait_for_consumer()
+
+    assert read("bank.txt") == "p2 bob 700\n"
+
+
+def test_server_outlasts_a_cleanup_while_the_mirror_is_away() -> None:
+    # The cleanup has something to delete only during the outage.
+    edit("server.py", "import signal", "import os, signal")
+    edit("server.py", "days=90", "days=0 if os.path.exists('away') else 90, microseconds=1")
+    edit("server.py", "24 * 3600", "0.05")
+
+    with serve("server:api") as (server, client):
+        client.put("/payouts/p1?seller=ann&cents=500")
+        wait_for_consumer()
+        Path("disk2").rename("away")
+        wait_until(lambda: "forgetting_failed" in read("logs/service.log") or server.poll())
+        assert server.poll() is None
+
+        Path("away").rename("disk2")
+        assert client.put("/payouts/p2?seller=bob&cents=700").status_code == 202
+        wait_until(lambda: "bob" in read("mail.txt"))
+
+    assert read("bank.txt") == "p1 ann 500\np2 bob 700\n"

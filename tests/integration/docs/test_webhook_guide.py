@@ -1,13 +1,14 @@
 """Run the sender of the guide to webhooks as a process, against real HTTP servers."""
 
 import contextlib
+import gzip
 import json
 import os
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -15,11 +16,13 @@ from pathlib import Path
 import pytest
 
 import journal
-from tests.integration.docs.pages import ROOT, Block, check_output, read_blocks, read_commands, write_files
+from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/guides/webhooks.md"
+JOURNAL = "disk1/hooks.journal"
+BOMB_BYTES = 32 * 2**20
 CREATE_AND_PUBLISH, DELETE_AND_RESTORE = [block for block in read_blocks(PAGE) if block.language == "console"]
 
 
@@ -31,9 +34,11 @@ class Endpoints(ThreadingHTTPServer):
         self.statuses = {"ann": HTTPStatus.OK, "bob": HTTPStatus.SERVICE_UNAVAILABLE, "cy": HTTPStatus.OK}
         self.keys: dict[str, list[str]] = {tenant: [] for tenant in self.statuses}
         self.accepted: list[tuple[str, str]] = []
+        self.answers: dict[str, Callable[[], bytes]] = {}
+        """Each function returns the whole response to one order, instead of the tenant's status."""
 
     def register(self, *tenants: str) -> None:
-        urls = {tenant: f"http://127.0.0.1:{self.server_port}/{tenant}" for tenant in tenants}
+        urls = {tenant: f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN" for tenant in tenants}
         draft = Path("tenants.new")
         draft.write_text(json.dumps(urls), encoding="utf-8")
         draft.replace("tenants.json")
@@ -43,10 +48,13 @@ class Receiver(BaseHTTPRequestHandler):
     server: Endpoints
 
     def do_POST(self) -> None:
-        tenant = self.path.removeprefix("/")
+        tenant = self.path.split("/")[1]
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         status = self.server.statuses[tenant]
         self.server.keys[tenant].append(self.headers["Idempotency-Key"])
+        if answer := self.server.answers.get(body["shipped"]):
+            self.wfile.write(answer())
+            return
         if status == HTTPStatus.OK:
             self.server.accepted.append((tenant, body["shipped"]))
         if status == HTTPStatus.PROCESSING:  # The answer never ends, but no read of it times out.
@@ -58,16 +66,28 @@ class Receiver(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-def run_commands(block: Block) -> None:
-    for command, expected in read_commands(block):
-        output = subprocess.check_output(["bash", "-c", command], stderr=subprocess.STDOUT, text=True)
-        check_output(block, expected, output)
+def response(status: int, header: str = "Server: test", body: bytes = b"") -> bytes:
+    return f"HTTP/1.1 {status} Status\r\n{header}\r\n\r\n".encode() + body
 
 
-def edit(name: str, old: str, new: str) -> None:
-    source = Path(name).read_text(encoding="utf-8")
-    assert old in source
-    Path(name).write_text(source.replace(old, new), encoding="utf-8")
+def append(j: journal.Journal, tenant: str, order: str) -> journal.Committed:
+    return j.append(f"hooks/{tenant}", {"shipped": order}, op_id=order)
+
+
+def wait_for_delivery(j: journal.Journal, event: journal.Committed) -> None:
+    name = event.stream.replace("hooks/", "deliver/")
+    wait_until(lambda: name in [saved.name for saved in j.cursors()])
+    j.wait_for_cursor(name, event.position, timeout=WAIT_SECONDS)
+
+
+def outcome(j: journal.Journal, event: journal.Committed) -> tuple[str, int]:
+    record = j.record(event.effect_key("post"))
+    assert record is not None
+    return record.phase, record.attempts
+
+
+def read_log() -> str:
+    return Path("sender.log").read_text(encoding="utf-8")
 
 
 def publish(tenant: str, order: str) -> None:
@@ -101,7 +121,7 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
         wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().attempts)
         publish("bob", "order-3")
         # The exit status is 0, because no operator is needed.
-        status = subprocess.check_output(["journal", "status", "hooks.journal"], text=True)
+        status = subprocess.check_output(["journal", "status", JOURNAL], text=True)
         stop(sender)
     assert "503" in status
     assert endpoints.accepted == [("ann", "order-2")]
@@ -126,12 +146,12 @@ def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: 
 
 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
-    with python("sender.py") as sender, journal.open("hooks.journal") as j:
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_until(lambda: endpoints.accepted)
         j.delete_cursor("deliver/ann")
 
         assert sender.wait(WAIT_SECONDS) == 1
-    assert "consumer_ended" in Path("sender.log").read_text(encoding="utf-8")
+    assert "consumer_ended" in read_log()
 
 
 def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints: Endpoints) -> None:
@@ -139,11 +159,11 @@ def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints
         wait_until(lambda: endpoints.accepted and endpoints.keys["bob"])
         stop(sender)
     # Shorten the periods. Only Bob's webhook expires, so that Cy's cannot on a slow machine.
-    edit("deliveries.py", "event.at / 1e9)", "event.at / 1e9, days=3 if url.endswith('bob') else 0)")
+    edit("deliveries.py", "event.at / 1e9)", "event.at / 1e9, days=3 if '/bob/' in url else 0)")
     edit("sender.py", "days=7", "milliseconds=1")
-    edit("sender.py", "= 3600", "= 0")
+    edit("sender.py", "= 24 * 3600", "= 0")
 
-    with python("sender.py") as sender, journal.open("hooks.journal") as j:
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_until(lambda: j.floor("hooks/ann") and j.floor("hooks/bob"))
         assert list(j.effects()) == []
 
@@ -153,3 +173,69 @@ def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints
         stop(sender)
 
     assert endpoints.accepted == [("ann", "order-2"), ("cy", "order-3")]
+
+
+def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -> None:
+    edit("deliveries.py", "days=3", "days=0")
+    throttled = [response(429, "Retry-After: 1"), response(200)]
+    endpoints.answers = {"poisoned": lambda: response(500), "throttled": lambda: throttled.pop(0)}
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        events = [append(j, "ann", order) for order in ("poisoned", "throttled", "plain")]
+        wait_for_delivery(j, events[-1])
+        stop(sender)
+
+        assert [outcome(j, event) for event in events] == [("failed", 3), ("accepted", 2), ("accepted", 1)]
+
+
+@pytest.mark.parametrize("body", ["broken", "bomb"])
+def test_only_the_status_of_a_response_is_read(endpoints: Endpoints, body: str) -> None:
+    if body == "bomb":
+        header, content = "Content-Encoding: gzip, gzip", gzip.compress(gzip.compress(bytes(BOMB_BYTES)))
+    else:
+        header, content = "Content-Length: 100", b"too short"
+    answers = [response(status, header, content) for status in (200, 404, 500, 200)]
+    orders = ["accepted", "refused", "retried"]
+    endpoints.answers = dict.fromkeys(orders, lambda: answers.pop(0) if answers else response(200))
+    endpoints.register("ann")
+    program = f"""
+import deliveries, tracemalloc
+tracemalloc.start()
+import sender
+_, peak = tracemalloc.get_traced_memory()
+assert peak < {BOMB_BYTES}, peak
+"""
+
+    with python("-c", program) as sender, journal.open(JOURNAL) as j:
+        events = [append(j, "ann", order) for order in orders]
+        wait_for_delivery(j, events[-1])
+        stop(sender)
+
+        assert [outcome(j, event) for event in events] == [("accepted", 1), ("failed", 1), ("accepted", 2)]
+
+
+def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: Endpoints) -> None:
+    def unmount_and_accept() -> bytes:
+        Path("disk2").rename("away")
+        return response(200)
+
+    endpoints.answers["order-4"] = unmount_and_accept
+    endpoints.statuses["bob"] = HTTPStatus.OK
+    # The cleanup has something to delete only during the outage.
+    edit("sender.py", "=KEEP", "=timedelta(microseconds=1) if Path('away').exists() else KEEP")
+    edit("sender.py", "= 24 * 3600", "= 0")
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        wait_for_delivery(j, append(j, "bob", "order-3"))
+        event = append(j, "ann", "order-4")
+        wait_until(lambda: "the cleanup failed" in read_log() or sender.poll())
+        endpoints.register("ann", "bob", "cy")
+        wait_until(lambda: "cannot add tenant cy" in read_log() or sender.poll())
+        assert sender.poll() is None
+
+        Path("away").rename("disk2")
+        wait_for_delivery(j, event)
+        wait_for_delivery(j, append(j, "cy", "order-5"))
+        stop(sender)
+
+    assert {tenant: len(keys) for tenant, keys in endpoints.keys.items()} == {"ann": 2, "bob": 2, "cy": 1}
