@@ -4,6 +4,7 @@ import contextlib
 import gzip
 import json
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -38,7 +39,9 @@ class Endpoints(ThreadingHTTPServer):
         """Each function returns the whole response to one order, instead of the tenant's status."""
 
     def register(self, *tenants: str) -> None:
-        urls = {tenant: f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN" for tenant in tenants}
+        urls = {
+            tenant: f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN" for tenant in tenants
+        }
         draft = Path("tenants.new")
         draft.write_text(json.dumps(urls), encoding="utf-8")
         draft.replace("tenants.json")
@@ -105,7 +108,12 @@ def endpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpo
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     write_files(PAGE)
     edit("sender.py", "maximum=300", "initial=0.02, maximum=0.02")
-    run_commands(CREATE_AND_PUBLISH)
+    # This has the same result as CREATE_AND_PUBLISH, without its three processes.
+    Path("disk1").mkdir()
+    Path("disk2/mirror").mkdir(parents=True)
+    with journal.open(JOURNAL, create=True, mirror="disk2/mirror") as j:
+        append(j, "bob", "order-1")
+        append(j, "ann", "order-2")
     with Endpoints() as server:
         server.register("ann", "bob")
         thread = threading.Thread(target=server.serve_forever, args=[0.01])
@@ -116,14 +124,18 @@ def endpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpo
 
 
 def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal(endpoints: Endpoints) -> None:
+    shutil.rmtree("disk1")
+    shutil.rmtree("disk2")
+    run_commands(CREATE_AND_PUBLISH)
+
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted)
         wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().attempts)
         publish("bob", "order-3")
         # The exit status is 0, because no operator is needed.
-        status = subprocess.check_output(["journal", "status", JOURNAL], text=True)
+        # The error is not shown while the next attempt is running.
+        wait_until(lambda: "503 Service" in subprocess.check_output(["journal", "status", JOURNAL], text=True))
         stop(sender)
-    assert "503" in status
     assert endpoints.accepted == [("ann", "order-2")]
 
     run_commands(DELETE_AND_RESTORE)
@@ -239,3 +251,23 @@ def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: E
         stop(sender)
 
     assert {tenant: len(keys) for tenant, keys in endpoints.keys.items()} == {"ann": 2, "bob": 2, "cy": 1}
+
+
+def test_secret_urls_are_in_no_log_or_record(endpoints: Endpoints) -> None:
+    # Bob's path is quoted in the error about an invalid response.
+    endpoints.answers = {
+        "order-1": lambda: b"/bob/SECRET-PATH?t=SECRET-TOKEN\r\n\r\n",
+        "refused": lambda: response(404, body=b"not found: /ann/SECRET-PATH?t=SECRET-TOKEN"),
+    }
+    edit("deliveries.py", "days=3", "days=0")
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        wait_for_delivery(j, append(j, "ann", "refused"))
+        wait_for_delivery(j, append(j, "bob", "unavailable"))
+        stop(sender)
+
+    assert "HTTP Request: POST" in read_log()
+    assert [line for line in read_log().splitlines() if "SECRET" in line] == []
+    commits = b"".join(file.read_bytes() for file in Path("disk2/mirror").iterdir())
+    assert b"gave up after RemoteProtocolError" in commits
+    assert commits.count(b"SECRET") == 0
