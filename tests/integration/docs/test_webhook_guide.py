@@ -74,7 +74,9 @@ def response(status: int, header: str = "Server: test", body: bytes = b"") -> by
 
 
 def append(j: journal.Journal, tenant: str, order: str) -> journal.Committed:
-    return j.append(f"hooks/{tenant}", {"shipped": order}, op_id=order)
+    event = j.append(f"hooks/{tenant}", {"shipped": order}, op_id=order)
+    assert isinstance(event, journal.Committed)
+    return event
 
 
 def wait_for_delivery(j: journal.Journal, event: journal.Committed) -> None:
