@@ -230,7 +230,7 @@ def test_mistaken_command_names_the_next_step(mailer: Mailer, command: Command) 
     for line, status, message in [
         ("retry a", 0, "journal resolve"),
         ("deliver b approve", 0, "waiting for 'approval'"),
-        ("resolve --all --name secret --not-performed lost", 0, "the application must"),
+        ("resolve --all --name secret --not-performed lost", 0, "until the application"),
     ]:
         assert message in command(f"{line} --reason checked", status).stderr
 
