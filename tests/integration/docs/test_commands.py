@@ -138,6 +138,9 @@ class Incident(Collector):
             self._fail_consumer()
             if "--dismiss" in wanted:
                 self.admin.skip_event("receipts", self.values["position"], actor="ann", reason="blocked")
+            if "--dismiss" in wanted and "--all" in wanted:  # This selects no event that was only skipped.
+                (key,) = (each.key for cursor in self.admin.status().cursors for each in cursor.skipped if each.key)
+                self.admin.resolve(key, journal.NotPerformed("refused"), actor="ann", reason="checked")
         elif name.startswith("store "):
             self._prepare_store(name, wanted)
         elif name == "resolve":
