@@ -64,9 +64,9 @@ def test_round_trips(open_journal: Open, network: Network) -> None:
     assert trips(lambda: j.append("t", 1, op_id="1")) == 1
     assert trips(lambda: j.append("t", 1, op_id="2", expected=1)) == 1
     assert trips(lambda: j.append_all("s", [(str(n), n) for n in range(20)])) == 1
-    start, page = 2, 1
-    assert trips(recover) == start + page + 20 + 1
-    assert trips(recover) == start + page
+    start, first_states = 1, 1
+    assert trips(recover) == start + first_states + 2 * 20
+    assert trips(recover) == start + 20
 
 
 def test_round_trips_of_a_job(postgres_url: str, network: Network) -> None:
