@@ -24,8 +24,8 @@ def test_group_has_one_consumer_and_action(
         return [journal.Intent(KEYS[kind](event), Stub(TimeoutError()), idempotent=False, grace=0)]
 
     with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")) as j:
-        j.append_all("shop", [("1", "mail"), ("2", "mail"), ("3", "machine")])
-        j.append("outlet", "mail", op_id="4")
+        j.append_all("shop", [("1", "s3_upload"), ("2", "s3_upload"), ("3", "ec2_start")])
+        j.append("outlet", "s3_upload", op_id="4")
         for name in ["shop", "outlet"] * 4:
             j.recover(name, stream=name, intents=intents, start="beginning", on_uncertain="continue")
 
