@@ -143,6 +143,21 @@ def test_secret_is_masked_in_a_group_but_not_pickled_with_it(tmp_path: Path, ser
     assert f"query-{MARKER}".encode() not in pickle.dumps(caught.value)
 
 
+def test_exception_of_two_effects_is_masked_for_both(tmp_path: Path, server: Server) -> None:
+    shared = ValueError(f"path-{MARKER} has moved")
+
+    def run(path: str) -> None:
+        send(server.url + path)
+        raise shared
+
+    with journal.open(tmp_path) as j:
+        for key, path in {"first": HOOK, "second": "/another/long/path"}.items():
+            with pytest.raises(ValueError, match="has moved"):
+                j.run_effect(key, run=partial(run, path))
+
+    assert MARKER not in cli.run("log", tmp_path, "--json").output
+
+
 def test_request_after_an_effect_is_logged_unchanged(
     tmp_path: Path, server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
