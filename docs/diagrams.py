@@ -5,7 +5,7 @@ import pathlib
 import re
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
-from journal._core.jobs.model import states
+from journal._core.stored_jobs import states
 from journal._format.records import STATUSES, Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from benchmarks import measure, servers
 from benchmarks.jobs.fleet import server_cpu_seconds
 from benchmarks.jobs.suite import SLEEP_SECONDS, THREADS, Service
-from journal._core.jobs.model.reading import JobName, find_job, handler_cursor_key, read_calls
+from journal._core.stored_jobs.reading import JobName, find_job, handler_cursor_key, read_calls
 from journal._format.job_index import key_of
 from journal._format.records import CursorRow, JobRecord, LabelRecord
 from journal._format.tables import index_keys

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from journal import App, Retry
-from journal._core.jobs.running import short_waits
 from journal._runtime import handle
 from journal._store import Conflict, Pending
 from journal.admin import Admin
+from journal.app._engine.running import short_waits
 from journal.app.worker import dispatcher
 from journal.testing import ManualClock
 

@@ -10,8 +10,8 @@ from typing import Any
 from uuid import UUID
 
 from journal._codec.text import format_time
-from journal._core.reports import audit as comparison
 from journal._core.validation import nanoseconds, to_deadline
+from journal.app._engine.queries import audit as comparison
 from journal.app.decorators import EffectDefinition
 from journal.app.session import Session
 from journal.values import Finding

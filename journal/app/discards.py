@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from journal._core.jobs.running.branches import OpenCall
-from journal._core.jobs.running.execution import Execution
+from journal.app._engine.running.branches import OpenCall
+from journal.app._engine.running.execution import Execution
 
 
 class Branch:

@@ -6,8 +6,8 @@ import shlex
 from typing import Final
 
 from journal._codec.text import format_call
-from journal._core.reports.hold_reasons import describe_answers, describe_logged
 from journal.admin import Hold
+from journal.admin._reports.hold_reasons import describe_answers, describe_logged
 from journal.cli import common
 from journal.cli.tables import print_prose
 from journal.values import JobInfo

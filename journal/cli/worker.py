@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from journal import App
-from journal._core.reports.causes import mask_varying
+from journal._codec.text import mask_varying
 from journal._support.redaction import error_text
 from journal._support.shadowing import check_recovery_in
 from journal.app import checking

@@ -241,7 +241,7 @@ def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
     shop.j.append("orders", Placed(), op_id="1")
     shop.j.compact("orders", shop.j.head())
     with monkeypatch.context() as patch:
-        patch.setattr("journal._core.removal.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
+        patch.setattr("journal.admin._actions.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
         Admin(shop.j).erase_stream("orders", actor="ann", reason="asked")
     shop.j.reset("orders")
 

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from journal._core.jobs.model.handover import Handover, Peers, is_trying_message
-from journal._core.jobs.model.states import change
+from journal._core.stored_jobs.states import change
 from journal._format.records import JobRecord, WorkerRow
 from journal._store import Row
+from journal.app._engine.model.handover import Handover, Peers, is_trying_message
 
 READS_CENTS = """handler 'bill' reads {"keys":["cents"],"layout":""}"""
 READS_COUPON = """handler 'bill' reads {"keys":["coupon"],"layout":""}"""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._core.jobs.model.states import change, supersede
+from journal._core.stored_jobs.states import change, supersede
 from journal._format.records import Divergence, JobRecord
 from journal._store import Row
 

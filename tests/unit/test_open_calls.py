@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal._core.jobs.running.branches import OpenCall, Replay
+from journal.app._engine.running.branches import OpenCall, Replay
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 `projection` locks the checkpoint, applies a page of events, and commits both. `tables` reads and saves the checkpoint,
 and `connections` decides whether the library may commit and close the connection.
-`journal._core.jobs.services.read_models` decides whether the tables may be continued or emptied.
+`journal.app._engine.services.read_models` decides whether the tables may be continued or emptied.
 """
 
 from journal.app.read_models.model import ReadModel

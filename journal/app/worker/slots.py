@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from journal._core.jobs.changes.endings import Ending
 from journal._format.job_index import DEATHS_OF_SUSPECT
 from journal._runtime.threads import ThreadCall
 from journal._support.redaction import start_hiding
+from journal.app._engine.changes.endings import Ending
 from journal.app.session import Session
 from journal.app.worker.runner import Runner
 

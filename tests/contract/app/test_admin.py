@@ -106,7 +106,7 @@ def test_activity_counts_jobs_per_interval(mailer: Mailer, monkeypatch: pytest.M
     for name in "de":
         mailer.submit(name)
         mailer.clock.advance(10)
-    monkeypatch.setattr("journal._core.reports.overview.ACTIVITY_JOBS_MAX", 4)
+    monkeypatch.setattr("journal.admin._reports.overview.ACTIVITY_JOBS_MAX", 4)
     (shortened,) = mailer.admin.activity(points=1)
     assert (shortened.end - shortened.start, shortened.submitted) == (40e9, 3)
 

@@ -12,8 +12,8 @@ import pytest
 
 import journal
 from journal import App, Retry
-from journal._core.jobs.model import reading
 from journal.admin import Admin
+from journal.app._engine.queries import audit as report
 from journal.testing import ManualClock
 from tests.support.incident import handler_of
 from tests.support.mailer import BY
@@ -233,7 +233,7 @@ def test_audit_that_retention_overtakes_is_refused() -> None:
 def test_effect_that_is_pruned_during_the_audit_is_not_corrupt(monkeypatch: pytest.MonkeyPatch) -> None:
     bank = Bank(":memory:")
     bank.pay.audit(bank.statement)
-    read_effects = reading.read_effects
+    read_effects = vars(report)["read_effects"]
 
     def read_and_prune(*arguments: Any) -> Any:
         states = read_effects(*arguments)
@@ -243,7 +243,7 @@ def test_effect_that_is_pruned_during_the_audit_is_not_corrupt(monkeypatch: pyte
 
     with contextlib.closing(bank.app):
         bank.run("doubled-1")
-        monkeypatch.setattr(reading, "read_effects", read_and_prune)
+        monkeypatch.setattr(report, "read_effects", read_and_prune)
 
         assert bank.audit() == []
 

@@ -15,9 +15,9 @@ from unittest import mock
 import pytest
 
 from journal import App, Committed, Retry
-from journal._core.jobs.queue.relay import Relay
 from journal._runtime import event_signal
 from journal.admin import Admin
+from journal.app._engine.queue.relay import Relay
 from journal.app.read_models import ReadModel
 from journal.app.read_models.projection import Projection
 from journal.app.worker import dispatcher, projection_thread, services

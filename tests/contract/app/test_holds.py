@@ -13,10 +13,10 @@ import pytest
 
 from journal import Accepted, App, Cancelled, NotPerformed, Retry, current_attempt
 from journal._core.effects.restore import logged_effects
-from journal._core.jobs.running import execution as execution_module
-from journal._core.jobs.services import hold_notices
 from journal._store import HOLD_NOTICES, LOGGED_GROUPS, scan_all
 from journal.admin import Admin, Applied
+from journal.app._engine.running import execution as execution_module
+from journal.app._engine.services import hold_notices
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until

@@ -155,8 +155,8 @@ def test_limit_with_many_values_reports_a_lower_bound(app: App, monkeypatch: pyt
     app.recover()
     assert Admin(app.journal).status().limits[0].waiting == 6
 
-    monkeypatch.setattr("journal._core.reports.flow_control.PAGE_RECORDS", 2)
-    monkeypatch.setattr("journal._core.reports.flow_control._LINES_MAX", 2)
+    monkeypatch.setattr("journal.admin._reports.flow_control.PAGE_RECORDS", 2)
+    monkeypatch.setattr("journal.admin._reports.flow_control._LINES_MAX", 2)
     assert Admin(app.journal).status().limits[0].waiting == 5
 
 
@@ -337,8 +337,8 @@ def test_job_that_changed_after_the_preview_is_skipped_and_counted(collector: Co
 def test_job_that_changes_during_a_bulk_action_is_skipped(
     collector: Collector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._core.jobs.changes.batches.BATCH_JOBS", 1)
-    monkeypatch.setattr("journal._core.operator.bulk._SHOWN_JOBS", 1)
+    monkeypatch.setattr("journal.app._engine.changes.batches.BATCH_JOBS", 1)
+    monkeypatch.setattr("journal.admin._actions.bulk._SHOWN_JOBS", 1)
     collector.park("a", "b")
     admin = collector.admin
 
@@ -390,7 +390,7 @@ def test_invalid_bulk_action_changes_nothing(collector: Collector) -> None:
 
 def test_error_in_a_batch_is_raised(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
     collector.park("a")
-    monkeypatch.setattr("journal._core.jobs.changes.resuming.retry_write", lambda *_, **__: 1 / 0)
+    monkeypatch.setattr("journal.app._engine.changes.resuming.retry_write", lambda *_, **__: 1 / 0)
 
     with pytest.raises(ZeroDivisionError):
         collector.admin.apply(collector.admin.preview("retry"), **BY)

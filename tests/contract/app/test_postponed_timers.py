@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.running.branches import OpenCall, Replay, Wait
 from journal.admin import Admin
+from journal.app._engine.running.branches import OpenCall, Replay, Wait
 from journal.cli.postgres import mark_restored
 from journal.testing import ManualClock
 from tests.support.cli import run

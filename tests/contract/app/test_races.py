@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed
-from journal._core.jobs.model.states import Transition, change
-from journal._core.jobs.model.topics import Inbox
 from journal._core.log import append
+from journal._core.stored_jobs.states import Transition, change
+from journal._core.stored_jobs.topics import Inbox
 from journal._format.job_index import JOB_STATUSES, JOBS, name_key
 from journal._store import Pending, Row, prefix_end
 from journal.testing import ManualClock, fast_forward

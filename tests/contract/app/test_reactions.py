@@ -12,9 +12,9 @@ import pytest
 
 import journal
 from journal import App, Committed, Retry, errors
-from journal._core.jobs.queue.relay import Relay
 from journal._core.log import streams
 from journal.admin import Admin
+from journal.app._engine.queue.relay import Relay
 from journal.app.worker import dispatcher, services
 from journal.testing import ManualClock, fast_forward
 from tests.support.races import Races

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from journal import App, Committed, Retry, Transaction
-from journal._core.jobs.services import read_models
 from journal.admin import Admin
+from journal.app._engine.services import read_models
 from journal.app.read_models import ReadModel
 from journal.app.read_models.projection import Projection
 from journal.app.worker.projection_thread import ProjectionThread

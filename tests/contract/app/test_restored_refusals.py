@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled, Uncertain
-from journal._core.reports.overview import not_redone
 from journal.admin import Admin
+from journal.admin._reports.overview import not_redone
 from journal.testing import fast_forward
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub

@@ -8,9 +8,9 @@ from unittest import mock
 import pytest
 
 from journal import App, JobCancelledError
-from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal.admin import Admin
 from journal.app import handlers as jobs
+from journal.app._engine.model.declarations import POLL_SECONDS
 from journal.errors import JobNotFoundError, JournalClosedError
 from tests.support.apps import Service, by_order
 from tests.support.threads import TIMEOUT_SECONDS, wait_until

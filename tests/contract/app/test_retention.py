@@ -22,15 +22,17 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from journal._core.jobs.changes import cancelling, late_outcomes
-from journal._core.jobs.model import reading
-from journal._core.jobs.queue import intake
-from journal._core.jobs.running import recording
-from journal._core.removal import deletion, expiry, retention
+from journal._core.effects.duplicates import read_pending
+from journal._core.removal import deletion
+from journal._core.stored_jobs import reading
 from journal._format.records import LATE, VIA_RESOLVE, StoredEffectEvent
 from journal._storage.lmdb.format import log_key
 from journal._storage.postgres.reader import QueryReader
 from journal.admin import Admin
+from journal.app._engine.changes import cancelling, late_outcomes
+from journal.app._engine.queue import intake
+from journal.app._engine.retention import expiry, retention
+from journal.app._engine.running import recording
 from journal.errors import CorruptRecordError, EffectPrunedError, JobNotFoundError, JournalFullError
 from journal.testing import ManualClock
 from tests.support.apps import DAY, by_order, status
@@ -502,7 +504,7 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
 
     shop.recover(MONTH)
     assert Admin(j).status().duplicates == 1
-    (late,) = late_outcomes.read_pending(j._store)
+    (late,) = read_pending(j._store)
     j._run(write for write in [late_outcomes.mark(late, VIA_RESOLVE)])
     shop.recover()
 

@@ -92,7 +92,7 @@ def test_search_by_parent_lists_children_in_order(app: App) -> None:
 
 
 def test_page_ends_after_a_bounded_search(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.reports.search.EXAMINED_JOBS_MAX", 2)
+    monkeypatch.setattr("journal.app._engine.queries.search.EXAMINED_JOBS_MAX", 2)
     collector.submit(*"abcde")
     collector.admin.cancel("collect", "a", **BY)
     filters: Any = {"labels": {"customer": "ann"}, "status": "cancelled"}
@@ -194,8 +194,8 @@ def test_old_jobs_are_found_in_few_reads(collector: Collector, monkeypatch: pyte
 @pytest.mark.parametrize("remains", ["tombstones", "operations"])
 @pytest.mark.parametrize("first_id", ["in-a", "in-z"])
 def test_search_by_prefix_reads_few_expired_ids(monkeypatch: pytest.MonkeyPatch, remains: str, first_id: str) -> None:
-    monkeypatch.setattr("journal._core.reports.search.EXAMINED_JOBS_MAX", 4)
-    monkeypatch.setattr("journal._core.reports.search._EXPIRED_IDS_MAX", 4)
+    monkeypatch.setattr("journal.app._engine.queries.search.EXAMINED_JOBS_MAX", 4)
+    monkeypatch.setattr("journal.app._engine.queries.search._EXPIRED_IDS_MAX", 4)
     collector = Collector(":memory:", retention=60)
     with collector.app.journal as j:
         if remains == "operations":

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.model.declarations import POLL_SECONDS
-from journal._core.jobs.queue.relay import Relay
+from journal.app._engine.model.declarations import POLL_SECONDS
+from journal.app._engine.queue.relay import Relay
 from journal.app.read_models.projection import Projection
 from journal.app.worker import projection_thread, services
 from tests.support.races import Races

@@ -10,8 +10,8 @@ import pytest
 
 import journal
 from journal import App, EffectFailedError, EffectUnresolvedError, Intent, NotPerformed, Retry
-from journal._core.jobs.running.direct_calls import BackgroundLookup
 from journal.admin import Admin
+from journal.app._engine.running.direct_calls import BackgroundLookup
 from journal.cli.postgres import mark_restored
 from journal.testing import ManualClock, fast_forward
 from tests.support.races import Races

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.running import blocking, waits
 from journal._core.requests import Block, Steps
+from journal.app._engine.running import blocking, waits
 from tests.support.threads import wait_until
 
 

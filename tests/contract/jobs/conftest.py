@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.running import branches, path as path_checks, withholding
 from journal.app import decorators
+from journal.app._engine.running import branches, path as path_checks, withholding
 from journal.app.worker import runner
 from tests.support.service import Site
 

@@ -14,7 +14,7 @@ import anyio
 import pytest
 
 from journal import App, NotPerformed
-from journal._core.jobs.running import branches
+from journal.app._engine.running import branches
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, error_of, status
 from tests.support.stubs import Stub
 

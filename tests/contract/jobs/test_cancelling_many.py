@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from journal import App, Cancelled, JobCancelledError
-from journal._core.jobs.changes import batches, cancelling
 from journal._runtime.group_commit import GroupCommit
 from journal.admin import Applied
+from journal.app._engine.changes import batches, cancelling
 from journal.app.worker.services import Services
 from tests.support.service import BY, Site
 from tests.support.stubs import Boom, raising

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import App, JobCancelledError, JobFailedError, Retry
-from journal._core.jobs.changes import cancelling
+from journal.app._engine.changes import cancelling
 from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, add_handler, error_of, status
 from tests.support.stubs import Boom, Stub, raising

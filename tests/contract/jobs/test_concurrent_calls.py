@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed
-from journal._core.jobs.running import calls
-from journal._core.jobs.running.blocking import block_delayed
-from journal._core.jobs.running.branches import Replay
-from journal._core.jobs.running.recording import Recorder
+from journal.app._engine.running import calls
+from journal.app._engine.running.blocking import block_delayed
+from journal.app._engine.running.branches import Replay
+from journal.app._engine.running.recording import Recorder
 from tests.support.races import Races
 from tests.support.service import COMPLETED, Site, add_handler, status
 from tests.support.stubs import Boom, Stub

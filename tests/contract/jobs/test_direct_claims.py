@@ -13,14 +13,14 @@ import pytest
 
 import journal
 from journal import App, Committed
-from journal._core.jobs.model import reading
-from journal._core.jobs.model.states import change
-from journal._core.jobs.queue import relay
-from journal._core.jobs.queue.relay import Relay
+from journal._core.stored_jobs import reading
+from journal._core.stored_jobs.states import change
 from journal._format.job_index import DEATHS_BEFORE_ISOLATION, DEATHS_OF_SUSPECT
 from journal._format.records import JobRecord, OperationRecord
 from journal._runtime.group_commit import GroupCommit
 from journal._store import Pending, Receipt, Write, digest
+from journal.app._engine.queue import relay
+from journal.app._engine.queue.relay import Relay
 from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
 from journal.app.worker.services import RelayDuty

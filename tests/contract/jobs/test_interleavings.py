@@ -11,15 +11,15 @@ from typing import Any, cast
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
-from journal._core.jobs.changes import cancelling
-from journal._core.jobs.model import reading, topics
-from journal._core.jobs.queue import intake
-from journal._core.jobs.queue.claims import Claimer
-from journal._core.jobs.running import calls, path as path_checks, waits
-from journal._core.jobs.running.calls import EffectInJob
-from journal._core.jobs.services import timers
 from journal._core.log import append
-from journal._core.reports import details
+from journal._core.stored_jobs import reading, topics
+from journal.admin._reports import details
+from journal.app._engine.changes import cancelling
+from journal.app._engine.queue import intake
+from journal.app._engine.queue.claims import Claimer
+from journal.app._engine.running import calls, path as path_checks, waits
+from journal.app._engine.running.calls import EffectInJob
+from journal.app._engine.services import timers
 from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY

@@ -11,10 +11,10 @@ from unittest import mock
 import pytest
 
 from journal import App, NotPerformed, Retry, RetryAfter
-from journal._core.jobs.limits import permits
-from journal._core.jobs.model.declarations import POLL_SECONDS
-from journal._core.jobs.running import blocking
 from journal.admin import Admin
+from journal.app._engine.limits import permits
+from journal.app._engine.model.declarations import POLL_SECONDS
+from journal.app._engine.running import blocking
 from journal.app.worker import services
 from journal.errors import LimitExceededError
 from tests.contract.jobs.limits import LIMITED, seconds

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError
-from journal._core.jobs.running.recording import JobRecorder
+from journal.app._engine.running.recording import JobRecorder
 from tests.support.service import Site
 from tests.support.stubs import Boom
 from tests.support.threads import BackgroundCall

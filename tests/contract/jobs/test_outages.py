@@ -11,8 +11,8 @@ from unittest import mock
 import pytest
 
 from journal import App, Committed, EffectUnresolvedError, Intent, NotPerformed, Retry, Uncertain
-from journal._core.jobs.running.recording import JobRecorder
 from journal._store import OwnerStatus
+from journal.app._engine.running.recording import JobRecorder
 from journal.app.worker.services import Services
 from journal.errors import EffectConflictError, EffectInFlightError, JournalBusyError
 from journal.testing import ManualClock, fast_forward

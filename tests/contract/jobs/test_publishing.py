@@ -126,7 +126,7 @@ def test_storage_error_drops_the_value_of_an_effect(app: App, monkeypatch: pytes
     def export(file: str) -> None:
         upload(file)
 
-    monkeypatch.setattr("journal._core.jobs.model.publications.append", fail)
+    monkeypatch.setattr("journal.app._engine.model.publications.append", fail)
     job = export.submit("a", id="a")
     app.recover()
 

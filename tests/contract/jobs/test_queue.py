@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
-from journal._core.jobs.queue import lane_table, lanes
+from journal.app._engine.queue import lane_table, lanes
 from journal.app.worker import services
 from tests.support.keys import key_in_job
 from tests.support.service import BY, COMPLETED, Site, add_handler, error_of, status

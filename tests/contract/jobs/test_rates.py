@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from journal import App, Retry, RetryAfter
-from journal._core.jobs.limits.limits import LimitState
+from journal.app._engine.limits.limits import LimitState
 from journal.errors import LimitExceededError
 from tests.support.apps import DAY
 from tests.support.races import Races

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from journal import AlreadyCommitted, Committed, Refused, Transaction
-from journal._core.jobs.model.reactions import read_root_metadata
-from journal._core.jobs.queue import relay
 from journal._core.log.cursors import cursor_key
+from journal._core.stored_jobs.reactions import read_root_metadata
 from journal._storage.lmdb.format import log_key
 from journal._store import Pending, Write
+from journal.app._engine.queue import relay
 from journal.errors import InvalidCompactionError, JobConflictError
 from tests.support import cli, lmdb_files
 from tests.support.postgres import connect

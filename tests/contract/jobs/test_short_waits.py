@@ -10,9 +10,9 @@ from unittest import mock
 import pytest
 
 from journal import App
-from journal._core.jobs.limits.guesses import Guess
-from journal._core.jobs.limits.permits import Permit
-from journal._core.jobs.running import short_waits
+from journal.app._engine.limits.guesses import Guess
+from journal.app._engine.limits.permits import Permit
+from journal.app._engine.running import short_waits
 from tests.support.apps import DAY
 from tests.support.service import Site, add_handler, status
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until

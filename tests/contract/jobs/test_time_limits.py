@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import App, Retry
-from journal._core.jobs.queue import intake
+from journal.app._engine.queue import intake
 from journal.app.worker import runner, services
 from journal.errors import JournalBusyError
 from tests.support.service import COMPLETED, Site, add_handler, error_of, status

@@ -12,12 +12,13 @@ from msgspec.structs import replace
 
 import journal
 from journal import App, EffectUnresolvedError, NotPerformed
-from journal._core.jobs.model import reading
-from journal._core.jobs.queue import lanes
-from journal._core.jobs.queue.lane_table import LaneTable
-from journal._core.jobs.queue.view import Queue
-from journal._core.jobs.services import lookups
+from journal._core.rows import first_rows
+from journal._core.stored_jobs import reading
 from journal._format.job_index import TIMERS
+from journal.app._engine.queue import lanes
+from journal.app._engine.queue.lane_table import LaneTable
+from journal.app._engine.queue.view import Queue
+from journal.app._engine.services import lookups
 from journal.app.worker import dispatcher, services
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.lmdb_files import read_rows, write_rows
@@ -140,7 +141,7 @@ def test_corrupt_timer_is_reported_and_loses_no_job(site: Site, app: App) -> Non
     jobs = add_handler(app, "nap", lambda seconds: app.sleep("nap", seconds)).submit_all([("1", 10), ("2", 20)])
     site.recover()
     real_scan = app.journal._store.scan
-    (first,) = reading.first_rows(app.journal._store, TIMERS, 1)
+    (first,) = first_rows(app.journal._store, TIMERS, 1)
     with pytest.MonkeyPatch.context() as patch, pytest.raises(CorruptRecordError):
         patch.setattr(app.journal._store, "scan", scan)
         site.recover(after=20)

@@ -14,8 +14,8 @@ from typing import Any
 from unittest import mock
 
 from journal import App, Transaction
-from journal._core.jobs.queue import relay
 from journal._runtime.handle import import_postgres
+from journal.app._engine.queue import relay
 from journal.contrib import smtp
 from tests.faults.chaos.service import SILENCE
 

@@ -8,9 +8,9 @@ import msgspec
 
 from journal import App, Found, Journal, NotPerformed
 from journal._core.effects import outcomes
-from journal._core.jobs.running.retries import AppCall
 from journal._core.log.tags.reading import TagSelection
 from journal._store import Row
+from journal.app._engine.running.retries import AppCall
 from tests.faults.chaos import ledger
 from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from journal._core.jobs.services import hold_notices
 from journal._runtime.group_commit import GroupCommit
+from journal.app._engine.services import hold_notices
 from journal.testing import ManualClock
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.faults.crash.support.processes import KILLED, Processes

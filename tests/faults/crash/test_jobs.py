@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from journal._core.removal import retention
 from journal._storage.lmdb.store import LmdbStore
+from journal.app._engine.retention import retention
 from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
-from journal._core.jobs.running.branches import QUIET_SECONDS, OpenCall, call_id
-from journal._core.jobs.running.calls import EffectInJob
-from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps
 from journal._format.records import CallRecord
+from journal.app._engine.running.branches import QUIET_SECONDS, OpenCall, call_id
+from journal.app._engine.running.calls import EffectInJob
+from journal.app._engine.running.execution import Execution
 
 _FILE_NAME: Final = "violations"
 

@@ -20,8 +20,8 @@ from typing import Any, Final, Literal
 import msgspec
 
 from journal import App, EffectFailedError, EffectUncertainError, NotPerformed, Retry
-from journal._core.jobs.running.branches import Replay
-from journal._core.jobs.running.history import History
+from journal.app._engine.running.branches import Replay
+from journal.app._engine.running.history import History
 from tests.faults.handlers import branches, invariants
 from tests.faults.handlers.programs import Program, generate
 

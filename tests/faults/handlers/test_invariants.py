@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from journal import App
-from journal._core.jobs.running.branches import OpenCall
-from journal._core.jobs.running.withholding import Withholder
+from journal.app._engine.running.branches import OpenCall
+from journal.app._engine.running.withholding import Withholder
 from tests.faults.handlers import invariants
 
 

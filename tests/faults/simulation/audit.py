@@ -13,9 +13,6 @@ from msgspec.structs import replace
 
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
-from journal._core.jobs.changes import late_outcomes
-from journal._core.jobs.queue.schedules import _ChangedError
-from journal._core.jobs.running.waits import _ValueArrived
 from journal._core.log.snapshots import StaleStateError
 from journal._core.requests import Suspended
 from journal._format.records import (
@@ -36,6 +33,9 @@ from journal._format.records import (
 )
 from journal._runtime.singleflight import current_scope
 from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
+from journal.app._engine.changes import late_outcomes
+from journal.app._engine.queue.schedules import _ChangedError
+from journal.app._engine.running.waits import _ValueArrived
 from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:

@@ -13,23 +13,23 @@ from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
 from journal._core.effects.calls import EffectCall, Progress
 from journal._core.effects.restore import lost_attempts
-from journal._core.jobs.changes import endings
-from journal._core.jobs.limits import permits
-from journal._core.jobs.limits.limits import LimitState, LimitStates
-from journal._core.jobs.limits.permits import Permit
-from journal._core.jobs.model import reading, topics
-from journal._core.jobs.queue import relay
-from journal._core.jobs.running import history
-from journal._core.jobs.running.branches import Replay
-from journal._core.jobs.running.command_calls import CommandInJob
-from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.recording import JobRecorder, Recorder
 from journal._core.log import restores
 from journal._core.requests import Acquire, Run
+from journal._core.stored_jobs import reading, topics
 from journal._format import job_index as keys
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._storage import gaps
 from journal._store import STREAMS, Write
+from journal.app._engine.changes import endings
+from journal.app._engine.limits import permits
+from journal.app._engine.limits.limits import LimitState, LimitStates
+from journal.app._engine.limits.permits import Permit
+from journal.app._engine.queue import relay
+from journal.app._engine.running import history
+from journal.app._engine.running.branches import Replay
+from journal.app._engine.running.command_calls import CommandInJob
+from journal.app._engine.running.execution import Execution
+from journal.app._engine.running.recording import JobRecorder, Recorder
 from journal.app.read_models.tables import Tables
 from recovery import Verdict
 from recovery.window import Window

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import journal
 from journal._codec.keys import decode_key
-from journal._core.jobs.limits.limits import read_slots
 from journal._format.job_index import split_count_key
 from journal._format.records import (
     INTENT,
@@ -27,6 +26,7 @@ from journal._format.records import (
 )
 from journal._store import Row
 from journal.admin import Admin
+from journal.app._engine.limits.limits import read_slots
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.scheduler import SECOND
 

@@ -5,7 +5,7 @@ from typing import Any, Final
 import pytest
 
 from journal._core.effects import ledger
-from journal._core.jobs.limits.limits import LimitState
+from journal.app._engine.limits.limits import LimitState
 from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, SERVICE_BUGS, Bug
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign

@@ -17,7 +17,7 @@ def find_no_restore(_execution: object) -> Iterator[None]:
 BUGS: dict[str, Any] = {
     "no-check-in-the-effect": mock.patch.object(service, "require_subscription"),
     "time-ignores-a-restore": mock.patch(
-        "journal._core.jobs.running.execution.Execution.unconfirmed_restore", find_no_restore
+        "journal.app._engine.running.execution.Execution.unconfirmed_restore", find_no_restore
     ),
 }
 BUGS[os.environ["PLANTED_BUG"]].start()

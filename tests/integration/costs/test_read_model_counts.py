@@ -13,7 +13,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from journal import App, Committed
 from journal._core.consumers import lag
-from journal._core.jobs.services import read_models
+from journal.app._engine.services import read_models
 from tests.support.races import Races
 from tests.support.threads import BackgroundCall, wait_until
 

@@ -14,8 +14,8 @@ from unittest import mock
 import pytest
 
 import journal
-from journal._core.jobs.services import read_models
 from journal._runtime.handle import import_postgres
+from journal.app._engine.services import read_models
 from journal.app.worker import dispatcher
 from journal.app.worker.projection_thread import ProjectionThread
 from tests.support.threads import TIMEOUT_SECONDS, wait_until

@@ -34,7 +34,7 @@ def test_import_loads_neither_jobs_nor_the_async_api_nor_rich() -> None:
     modules = modules_after("import journal")
 
     assert modules & {"journal.app", "journal.aio", "cronsim", "rich", "structlog"} == set()
-    assert below("journal._core.jobs", modules) == SHARED_JOB_RULES
+    assert below("journal.app._engine", modules) == SHARED_JOB_RULES
 
 
 def test_command_loads_no_other_command(tmp_path: Path) -> None:

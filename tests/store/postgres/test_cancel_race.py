@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.changes import cancelling
 from journal._format.records import Cancellation
+from journal.app._engine.changes import cancelling
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 

@@ -8,12 +8,13 @@ import pytest
 
 from journal import App
 from journal._codec.keys import encode_key
-from journal._core.jobs.limits.limits import LimitStates, read_slots
-from journal._core.jobs.model.states import appended, combine
 from journal._core.requests import Suspended
+from journal._core.rows import combine
+from journal._core.stored_jobs.states import appended
 from journal._format.job_index import LIMITS, count_key
 from journal._format.records import AT_MOST_ONCE, INTENT, StoredEffectEvent
 from journal._store import STEPS, Conflict, Decision, Reader, Receipt, SpaceClass, Write
+from journal.app._engine.limits.limits import LimitStates, read_slots
 from journal.errors import JournalClosedError, JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.postgres import sql
