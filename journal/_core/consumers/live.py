@@ -85,7 +85,7 @@ class LiveWalker(Walker[Committed, PlannedEffect]):
                 progress = Settled(cursor.position, None, stream=cursor.stream, **self._window.take_counts())
                 yield log_line(progress, cursor.name)
             else:  # Neither `save_cursor` nor a takeover sets the fence.
-                yield Read(cursor.check_unchanged)
+                yield from Read(cursor.check_unchanged)
         except Exception as error:  # noqa: BLE001 - raised once the running events have ended
             self._window.halt(self._window.cursor, error)
             self._has_lost_cursor = True

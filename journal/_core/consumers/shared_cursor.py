@@ -26,7 +26,7 @@ class SharedCursor(SavedCursor):
     def load(self, *, must_exist: bool) -> Steps[bool]:
         """Continue from the saved position, and return whether there is one."""
         self._restored_at = self._ctx.store.restored_at
-        found = yield Read(self.read)
+        found = yield from Read(self.read)
         if found is None and not must_exist:
             return False
         row = self.check_usable(found)
@@ -62,7 +62,7 @@ class SharedCursor(SavedCursor):
     def _has_live_owner(self) -> Steps[bool]:
         if not self.row.owner:
             return False
-        return bool((yield Read(lambda store: is_running(store, self.row), is_long=True)))
+        return bool((yield from Read(lambda store: is_running(store, self.row), is_long=True)))
 
     def check(self, reader: _store.Reader) -> CursorRow:
         """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress is no move."""
@@ -77,7 +77,7 @@ class SharedCursor(SavedCursor):
     def _save(self, row: CursorRow) -> Steps[None]:
         if _outcome(row) == _outcome(self.row):
             if self._early_save is not None:  # It has replaced this write, which would have noticed a later move.
-                yield Read(self.check)
+                yield from Read(self.check)
             return
         has_consumer = self.row.kind != RECOVER_KIND and (yield from self._has_live_owner())
 

@@ -39,15 +39,15 @@ def _wait_until(ctx: Context, hooks: Hooks, after: int, deadline: float) -> Step
     position = yield from _drained_head(ctx, hooks, after)
     while position <= after and ctx.monotonic() < deadline:
         yield from wait_or_drain(ctx, hooks, Watch(keys=(ANY_RECORD,), after=position, deadline=deadline))
-        position = yield Read(head)
+        position = yield from Read(head)
     return Cursor(position)
 
 
 def _drained_head(ctx: Context, hooks: Hooks, after: int) -> Steps[int]:
     """Check a cursor, and return the head. Drain a page of the outbox too, which a busy log would otherwise starve."""
-    position: int = yield Read(partial(log_streams.check_in_log, cursor=after))
+    position: int = yield from Read(partial(log_streams.check_in_log, cursor=after))
     if (yield from outbox.drain(ctx, hooks, 0)):
-        position = yield Read(head)
+        position = yield from Read(head)
     return position
 
 
@@ -72,18 +72,18 @@ def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int, 
     seen = yield from _drained_head(ctx, hooks, after)
     while True:
         if seen > after:
-            page: list[Committed] = yield Read(
+            page: list[Committed] = yield from Read(
                 partial(_first_page, hooks.schema, stream, after, pace.size), is_long=True
             )
             reached = page[-1].position if page else seen
             if reached > GAP_END_MIN:
-                yield Read(partial(check_not_lost, cursor=cursor, head=reached))
+                yield from Read(partial(check_not_lost, cursor=cursor, head=reached))
             if page:
                 pace.start(len(page))
                 return page
             after = seen
         yield from wait_or_drain(ctx, hooks, Watch(keys=(stream_key(stream),), after=seen))
-        seen = yield Read(head)
+        seen = yield from Read(head)
 
 
 def _first_page(schema: Schema, stream: str | None, after: int, size: int, reader: _store.Reader) -> list[Committed]:

@@ -67,7 +67,7 @@ def apply(
     progress: Callable[[int], object] | None,
 ) -> Steps[Applied]:
     """Change the jobs of a preview that are still as it saw them. See `Admin.apply`."""
-    jobs = yield Read(partial(_unchanged_jobs, planned=planned), is_long=True)
+    jobs = yield from Read(partial(_unchanged_jobs, planned=planned), is_long=True)
     if planned.action == "retry" and accept_changes == AS_NEW:
         _check_one_held_function(jobs)
     changes: dict[str, batches.Change] = {
@@ -79,7 +79,7 @@ def apply(
     )
     held = 0
     if planned.action == "retry" and accept_changes is True:
-        held = yield Read(partial(_count_still_held, jobs=jobs, through=planned.position), is_long=True)
+        held = yield from Read(partial(_count_still_held, jobs=jobs, through=planned.position), is_long=True)
     return Applied(changed, max(planned.count - changed - held, 0), held)
 
 

@@ -69,8 +69,8 @@ class Walk:
     def advance(self) -> Steps[None]:
         """Cancel the next batch, or remove the mark."""
         ctx, root = self._ctx, self._root
-        jobs = yield Read(lambda _: list(islice(self._jobs, batches.BATCH_JOBS)), is_long=True)
-        targets = yield Read(lambda reader: [job for job in jobs if _is_target(reader, root, job)], is_long=True)
+        jobs = yield from Read(lambda _: list(islice(self._jobs, batches.BATCH_JOBS)), is_long=True)
+        targets = yield from Read(lambda reader: [job for job in jobs if _is_target(reader, root, job)], is_long=True)
         if targets:
             self._has_found = True
             self.count += yield from change_all(ctx, targets, partial(_cancel_below, root))
@@ -160,8 +160,8 @@ def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
     New claims and submissions are refused first. Every job then gets a record, so that it stays cancelled if the
     handler returns.
     """
-    saved = yield Read(partial(reading.find_handler, name=handler))
-    workers = yield Read(reading.read_workers)
+    saved = yield from Read(partial(reading.find_handler, name=handler))
+    workers = yield from Read(reading.read_workers)
     for worker in workers.values():
         if handler in worker.handlers:
             raise ValueError(
@@ -169,7 +169,7 @@ def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
             )
     retirement = records.PauseRecord("handler", handler, ctx.now(), state="retired", actor=actor, note=reason)
     yield Decision(lambda reader, _: replace_pause(reader.get([keys.pause_key("handler", handler)])[0], retirement))
-    jobs = yield Read(lambda reader: [row.record for row in reading.list_jobs(reader, handler, UNFINISHED)])
+    jobs = yield from Read(lambda reader: [row.record for row in reading.list_jobs(reader, handler, UNFINISHED)])
     count = yield from change_all(ctx, jobs, partial(cancel_write, reason=reason, actor=actor, force=True))
     removed = [(store.HANDLERS + handler.encode(), None), (reading.handler_cursor_key(handler), None)]
     if saved.stream == REACTION_PREFIX + handler:

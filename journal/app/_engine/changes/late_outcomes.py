@@ -45,9 +45,9 @@ def mark(late: Row[StoredEffectEvent], via: Via, **fields: object) -> Write:
 
 def apply(ctx: Context, encoded_key: bytes | None = None) -> Steps[None]:
     """Apply the late outcomes that can be applied, of one effect or of all."""
-    for late in (yield Read(partial(read_pending, encoded_key=encoded_key))):
+    for late in (yield from Read(partial(read_pending, encoded_key=encoded_key))):
         decide = partial(_decide, late, ctx.now())
-        if (yield Read(partial(decide, cache={}))).records:
+        if (yield from Read(partial(decide, cache={}))).records:
             yield Decision(decide)
 
 

@@ -48,7 +48,7 @@ def has_value(ctx: Context, name: reading.JobName, message: MessageRecord, value
             return None
         return reader.get([keys.message_key(keys.key_of(job.record), message.name, message.id)])[0]
 
-    row = yield Read(read)
+    row = yield from Read(read)
     if row is None or not row.record.value:
         return None
     load = ctx.codec.of(value_type, "value").load

@@ -75,7 +75,7 @@ class Guess:
         prefix, concurrency = SLOTS + count_key(name), app.limits[name].concurrency
         ranges = [(prefix, prefix_end(prefix)), key_range(LIMITS + count)]
         chosen_before = view.chosen.copy()
-        slots, record = yield Read(lambda reader: reader.locate(ranges, _SLOTS_MAX), basis=set())
+        slots, record = yield from Read(lambda reader: reader.locate(ranges, _SLOTS_MAX), basis=set())
         was_lowered = any(int.from_bytes(slot[-8:]) >= concurrency for slot in slots)
         view.needs_decision = bool(record) or was_lowered or len(slots) == _SLOTS_MAX
         view.taken = set(slots).difference(chosen_before, view.chosen.copy())

@@ -462,7 +462,7 @@ def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[None]:
 
     Most reviews change nothing. Those are not committed, because they would compete with the calls of a busy count.
     """
-    app.dead_workers = yield Read(lambda _: _find_dead_workers(app.ctx.store))
+    app.dead_workers = yield from Read(lambda _: _find_dead_workers(app.ctx.store))
     decision = check_counts(app, wanted)
-    if (yield Read(lambda reader: decision.decide(reader, {}), basis=set())).records:
+    if (yield from Read(lambda reader: decision.decide(reader, {}), basis=set())).records:
         yield decision

@@ -265,9 +265,9 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
 
 def free_slots_of_dead_owners(app: AppContext) -> Steps[None]:
     """Free the slots that dead or silent owners hold in limits."""
-    slots = (yield Read(read_slots)).values()
+    slots = (yield from Read(read_slots)).values()
     others = {slot.owner for slot in slots} - {app.ctx.store.owner}
-    dead = yield Read(lambda _: dead_among(app.ctx.store, others))
+    dead = yield from Read(lambda _: dead_among(app.ctx.store, others))
     if abandoned := [slot for slot in slots if slot.owner in dead]:
         yield changing_counts(app, partial(_free_slots, abandoned[:PAGE_RECORDS]))
 

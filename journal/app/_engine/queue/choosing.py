@@ -144,7 +144,7 @@ class Chooser:
         ctx, record, payload = self._ctx, row.record, row.value
         needs_labels_or_priority = record.is_unprepared and bool(handler.labels or handler.priority)
         if handler.limits or needs_labels_or_priority:
-            (payload,) = yield Read(partial(reading.read_payloads, jobs=[row]), basis=lane.basis)
+            (payload,) = yield from Read(partial(reading.read_payloads, jobs=[row]), basis=lane.basis)
             row = msgspec.structs.replace(row, value=payload)  # A full limit puts the row back into its lane.
         job = intake.prepare(ctx, handler, row, payload)
         is_in_backlog = record.order is None
@@ -163,7 +163,7 @@ class Chooser:
         if job.error is not None or is_delayed or must_join_queue:
             choice.write = intake.enqueue(job, now)
         elif forbids_overlap and not record.order:
-            choice.write = yield Read(partial(intake.join_schedule_group, job=job, at=now))
+            choice.write = yield from Read(partial(intake.join_schedule_group, job=job, at=now))
         return choice
 
     def _find_counts(self, choice: Choice) -> None:

@@ -48,15 +48,15 @@ def register(ctx: Context, hooks: Hooks, handlers: Collection[HandlerSpec], effe
 
     Raise `ValueError` and save none if a handler is invalid.
     """
-    head = yield Read(lambda reader: reader.head())
-    if not (yield Read(partial(_is_registered, handlers, effects))):
+    head = yield from Read(lambda reader: reader.head())
+    if not (yield from Read(partial(_is_registered, handlers, effects))):
         if reacting := [handler for handler in handlers if handler.on]:
-            if (yield Read(outbox.count_waiting)):  # The drain would refuse a job whose stream is not private yet.
+            if (yield from Read(outbox.count_waiting)):  # The drain would refuse a job whose stream is not private yet.
                 yield Decision(partial(_reserve_streams, handlers, ctx.now()))
             yield from outbox.drain(ctx, hooks)  # These entries are from the past too.
-            head = yield Read(lambda reader: reader.head())
+            head = yield from Read(lambda reader: reader.head())
         for handler in reacting:
-            yield Read(partial(relay.check_start, handler=handler), is_long=True)
+            yield from Read(partial(relay.check_start, handler=handler), is_long=True)
         at = ctx.now()
         yield Decision(lambda reader, _: _registration(reader, handlers, effects, head=head, at=at))
 
@@ -278,9 +278,9 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[int | None]:
     read = partial(
         reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS, may_omit=False
     )
-    page: reading.BacklogPage = yield Read(read)
+    page: reading.BacklogPage = yield from Read(read)
     rows = [row for row in page.jobs if row.record.order is None and row.record.status not in records.FINISHED]
-    payloads = yield Read(partial(reading.read_payloads, jobs=rows))
+    payloads = yield from Read(partial(reading.read_payloads, jobs=rows))
 
     now, through = ctx.now(), page.through
     jobs, obstacle = [], []

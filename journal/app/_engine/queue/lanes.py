@@ -118,7 +118,7 @@ class Lane:
     def refill(self, share: Share, taken: Container[bytes]) -> Steps[None]:
         """Read the next jobs. `taken` has the keys of those that this worker is about to claim."""
         basis: Basis = set()
-        rows = yield Read(partial(first_rows, prefix=self.prefix, limit=PAGE_JOBS * share.workers), basis=basis)
+        rows = yield from Read(partial(first_rows, prefix=self.prefix, limit=PAGE_JOBS * share.workers), basis=basis)
         fresh = [row for row in rows if keys.key_of(row.record) not in taken]
         self.fill(fresh, share, basis, has_more=len(rows) == PAGE_JOBS * share.workers)
 
@@ -129,7 +129,7 @@ class Lane:
         """
         first = [self.jobs.popleft() for _ in range(min(count, len(self.jobs)))]
         wanted = [JOBS + keys.key_of(row.record) for row in first]
-        found = yield Read(lambda reader: reader.get(wanted), basis=set())
+        found = yield from Read(lambda reader: reader.get(wanted), basis=set())
         unchanged = [row for row, now in zip(first, found, strict=True) if row.position == (now.position if now else 0)]
         self.jobs.extendleft(reversed(unchanged))
 
@@ -147,7 +147,7 @@ class Sleepers(Lane):
         """Read the next jobs. All workers wake at the same moment, so each leaves the others some time for theirs."""
         now, limit = self._now(), PAGE_JOBS * share.workers
         self.basis = set()
-        rows, later = yield Read(partial(self._read, now + 1, limit), basis=self.basis)
+        rows, later = yield from Read(partial(self._read, now + 1, limit), basis=self.basis)
         fresh = [row for row in checked(rows) if keys.key_of(row.record) not in taken]
         own = [row for row in fresh if share.includes(row.record)]
         self.jobs = deque(own or [row for row in reversed(fresh) if row.record.due_at + TAKEOVER_NS <= now])
@@ -226,7 +226,7 @@ class Backlog(Lane):
             after = 0
             basis = set()
         self.has_more = False  # If the read fails, the next survey tries again.
-        page = yield Read(partial(self._read, after=after, share=share, taken=taken), basis=basis)
+        page = yield from Read(partial(self._read, after=after, share=share, taken=taken), basis=basis)
         self.basis, self._cursor, self._through = basis, page.cursor, page.through
         self._unrecorded = dict.fromkeys(row.record.event_position for row in page.jobs)
 

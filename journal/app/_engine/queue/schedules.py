@@ -166,10 +166,10 @@ def _moment(tick: int) -> datetime:
 
 def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | None) -> Steps[str | None]:
     """Add a tick for the current second, and return its ID. See `Admin.run_schedule`."""
-    schedules = yield Read(read_schedules)
+    schedules = yield from Read(read_schedules)
     reading.check_saved("schedule", name, schedules)
     stream, now = stream_of(name), ctx.now()
-    (last,) = yield Read(lambda reader: reader.get([STREAMS + stream.encode()]))
+    (last,) = yield from Read(lambda reader: reader.get([STREAMS + stream.encode()]))
     if position not in (None, last.position if last else 0):
         return None
     op_id = f"{tick_id(now)}-manual"  # With the ID of a tick, it would replace that tick.
@@ -201,7 +201,7 @@ def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str,
     """
     specs = {handler.name: handler.schedule for handler in handlers if handler.schedule}
     decide = partial(_registration, specs, ctx.now())
-    write = yield Read(partial(decide, _=None))
+    write = yield from Read(partial(decide, _=None))
     if write.records:
         write = (yield Decision(decide)).write
     starts: dict[str, int] = write.answer
@@ -317,7 +317,7 @@ class Ticker:
         while self.next_at() <= now and len(names) < PAGE_RECORDS:
             names.append(heapq.heappop(self._upcoming)[1])
         self._held.update(names)
-        rows = yield Read(partial(get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
+        rows = yield from Read(partial(get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
         now = self._ctx.now()  # After a slow read, the earlier time would look like a clock that has moved back.
         for name in names:
             row = rows[keys.SCHEDULES + name.encode()]
@@ -345,7 +345,7 @@ class Ticker:
                 # Ticks that were added now would all start at the confirmation, whatever `missed` is.
                 if (yield from restores.unconfirmed_restore(self._ctx)):
                     continue
-                if (yield Read(partial(_is_held_back, handler=handler, spec=spec))):
+                if (yield from Read(partial(_is_held_back, handler=handler, spec=spec))):
                     continue
                 yield from self._add(handler, spec, current, after, now)
                 streams.append(handler.stream)
@@ -360,7 +360,7 @@ class Ticker:
         # Callers of `recover` are not listed as workers, so two releases would otherwise keep replacing each other's.
         if not self._is_background and saved.since != self._starts[saved.name]:
             return row
-        workers = yield Read(lambda _: reading.read_workers(self._ctx.store))
+        workers = yield from Read(lambda _: reading.read_workers(self._ctx.store))
         if any((saved.name, saved.when, saved.timezone) in worker.schedules for worker in workers.values()):
             return row
         since = _start_after_change(saved, spec, now)
@@ -397,7 +397,7 @@ class Ticker:
                 raise _ChangedError
             return result  # After any other conflict, `append` tries again with the stream's new epoch.
 
-        existing = yield Read(lambda reader: reading.read_identities(reader, handler.stream, map(tick_id, ticks)))
+        existing = yield from Read(lambda reader: reading.read_identities(reader, handler.stream, map(tick_id, ticks)))
         new = [(tick_id(tick), _moment(tick)) for tick in ticks if tick_id(tick) not in existing]
         _, drafts = append.encode_operations(handler.schema, handler.stream, new)
         try:
@@ -417,10 +417,10 @@ class Ticker:
 
 def _note_declarations(ctx: Context, declared: Container[str], now: int) -> Steps[None]:
     """Record which schedules no running release declares, and restart those that return after a day of that."""
-    rows = yield Read(partial(all_rows, prefix=keys.SCHEDULES))
+    rows = yield from Read(partial(all_rows, prefix=keys.SCHEDULES))
     elsewhere: set[str] = set()
     if any(row.record.name not in declared and not row.record.is_dropped for row in rows):
-        workers = yield Read(lambda _: reading.read_workers(ctx.store))
+        workers = yield from Read(lambda _: reading.read_workers(ctx.store))
         elsewhere = {name for worker in workers.values() for name, _, _ in worker.schedules}
     for row in rows:
         saved = _rewound(row.record, now)

@@ -69,7 +69,7 @@ class Queue:
         listed = self._listed
         try:
             basis: Basis = set()
-            yield Read(partial(self._survey, basis), basis=basis)
+            yield from Read(partial(self._survey, basis), basis=basis)
         except BaseException:
             self.invalidate()
             raise

@@ -48,7 +48,7 @@ class Forgetting:
         """Commit a plan. Return whether it or another process has changed something."""
         cutoff = self._ctx.now() - self._forget_after
         try:
-            request = yield Read(partial(plan, self._new_scope(cutoff, cutoff)))
+            request = yield from Read(partial(plan, self._new_scope(cutoff, cutoff)))
         except SplitError:
             return True
         if request is None:

@@ -114,7 +114,7 @@ class Retention:
 
     def _run_batch(self) -> Steps[None]:
         scan = self._scans[0]
-        rows = yield Read(lambda reader: scan.read(reader, scan.start, self._size), is_long=True)
+        rows = yield from Read(lambda reader: scan.read(reader, scan.start, self._size), is_long=True)
         if not rows:
             self._scans.popleft()
             return
@@ -143,7 +143,7 @@ class Retention:
             return start, deletion.finish(), deletion.weight
 
         start: bytes | None
-        start, decision, weight = yield Read(plan, is_long=True)
+        start, decision, weight = yield from Read(plan, is_long=True)
         if decision is None:
             self._kept_rows += len(rows)
         else:

@@ -161,7 +161,7 @@ def _poll(execution: Execution, poller: OpenCall, checked: _Checked) -> Steps[_C
         wanted = [topic for wait in waits.values() for topic in wait.topics]
         if not checked.unchanged.issuperset(wanted):  # A topic may have changed just before its call was blocked.
             checked = _NOTHING_CHECKED
-        head, ready = yield Read(partial(_read_changes, execution, wanted, checked.head), basis=set())
+        head, ready = yield from Read(partial(_read_changes, execution, wanted, checked.head), basis=set())
         checked = _Checked(head, frozenset(wanted) - ready)
         if Topic.CONFIRMATION in wanted and not (yield from execution.unconfirmed_restore()):
             ready.add(Topic.CONFIRMATION.value)

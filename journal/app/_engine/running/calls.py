@@ -236,7 +236,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         """Handle an effect without attempts left. Return the failure to present, or `None` to look the effect up."""
         raises = self.spec.on_exhausted == "raise"
         if state is not None and ledger.is_open(state):
-            self._must_stay_open = yield Read(partial(was_refused, state=state))
+            self._must_stay_open = yield from Read(partial(was_refused, state=state))
             may_become_uncertain = raises and not self._must_stay_open
             if self.may_repeat and (may_become_uncertain or self.call.intent.reconcile is not None):
                 self.may_repeat = False

@@ -99,7 +99,7 @@ class CommandInJob(CallInJob[StepCall]):
         if note := self.recorder.notes.get(name):
             yield from self.recorder.save_notes(self.open_call, [note])
         if step := (yield from self.call.read()):
-            execution.history.events[name] = yield Read(partial(read_event_rows, step=step))
+            execution.history.events[name] = yield from Read(partial(read_event_rows, step=step))
 
     def _store_events(self, command: CommandCall) -> Steps[Results]:
         """Run the command. Nothing is read after its commit, so the call keeps its place in the order of the log."""

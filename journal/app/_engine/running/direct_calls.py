@@ -193,7 +193,7 @@ class BackgroundLookup(AppCall):
     def run(self) -> Steps[None]:
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
         fields: dict[str, Any] = {"due_at": None, "traceback": None}
-        state = yield Read(partial(read_effect, encoded_key=self.record.key))
+        state = yield from Read(partial(read_effect, encoded_key=self.record.key))
         if is_resend_due(self.record, state):
             self._resend_after = state.position
         if self._resend_after or is_open(state):

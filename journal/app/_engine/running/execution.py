@@ -265,7 +265,7 @@ class Execution:
         """Check the claim before a step runs. A remote store is not asked again within one poll interval."""
         if self.ctx.store.is_remote and self.ctx.monotonic() < self.confirmed_at + POLL_SECONDS:
             return
-        (current,) = yield Read(lambda reader: reader.get([JOBS + self.key]), basis=set())
+        (current,) = yield from Read(lambda reader: reader.get([JOBS + self.key]), basis=set())
         self.check_claim(current)
 
     def unconfirmed_restore(self) -> Steps[RestoredRow | None]:

@@ -58,7 +58,7 @@ def instead_of(job: JobRecord, history: History, ending: Ending, *, is_live: boo
 
 
 def _read_peers(job: JobRecord, history: History) -> Steps[Peers]:
-    workers = yield Read(reading.read_workers)
+    workers = yield from Read(reading.read_workers)
     return Peers(job, workers, history.requirements())
 
 

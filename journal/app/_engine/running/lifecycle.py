@@ -18,7 +18,7 @@ from journal.app._engine.running.execution import Execution
 
 def load_history(execution: Execution, payload: bytes) -> Steps[None]:
     """Read what earlier executions have recorded. `payload` is as in `begin`."""
-    yield Read(partial(execution.history.read, with_payload=not payload), is_long=execution.ctx.store.is_remote)
+    yield from Read(partial(execution.history.read, with_payload=not payload), is_long=execution.ctx.store.is_remote)
     execution.history.prepare(execution.replay)
     execution.matcher.prepare(execution.replay)
 
@@ -28,13 +28,13 @@ def begin(execution: Execution, payload: bytes) -> Steps[Any]:
     history = execution.history
     history.payload = payload or history.payload
     if not history.payload:
-        (history.payload,) = yield Read(partial(reading.read_payloads, jobs=[execution.claim]))
+        (history.payload,) = yield from Read(partial(reading.read_payloads, jobs=[execution.claim]))
     try:
         operation = execution.handler.schema.decode(history.payload)
     except TypeMismatchError as error:
         raise execution.park("invalid-operation", error) from None
     if families.may_be_inherited(execution.job):
-        execution.family = yield Read(partial(families.read_family, job=execution.job))
+        execution.family = yield from Read(partial(families.read_family, job=execution.job))
     if _is_started_by_time(execution) and (yield from execution.unconfirmed_restore()):
         raise execution.wait("restored", is_unstarted=True)
     yield from _offer_ignored_fields(execution, operation)

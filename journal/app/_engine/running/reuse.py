@@ -36,7 +36,7 @@ def despite_retention(
         try:
             return (yield from attempt())
         except EffectPrunedError as error:
-            write = yield Read(partial(_put_back, call, error, ctx.now()))
+            write = yield from Read(partial(_put_back, call, error, ctx.now()))
             if write is None:
                 raise
         before_write()

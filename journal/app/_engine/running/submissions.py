@@ -130,7 +130,7 @@ class Submitter(msgspec.Struct, frozen=True):
     def _wait_for_old_children(self, execution: Execution, operations: list[OperationRecord]) -> Steps[None]:
         """Suspend a job with a reused ID until `forget_id` can free the IDs that the earlier job gave its children."""
         names = [reading.JobName(self.handler.name, each.op_id, each.epoch, each.stream) for each in operations]
-        for row in filter(None, (yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1))):
+        for row in filter(None, (yield from Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1))):
             child = row.record
             if child.status in FINISHED:
                 continue
@@ -172,7 +172,7 @@ class Submitter(msgspec.Struct, frozen=True):
         drafts = self._encode(items)
         for op_id in drafts:
             check_destination(self.handler.stream, op_id)
-        rows = yield Read(partial(get_all, wanted=[self._retired_key]), basis=set())
+        rows = yield from Read(partial(get_all, wanted=[self._retired_key]), basis=set())
         self._check_not_retired(rows)
         return [
             OutboxRow(
@@ -230,7 +230,7 @@ class Submitter(msgspec.Struct, frozen=True):
     def _watches(self, execution: Execution, epochs: dict[str, int]) -> Steps[list[Update]]:
         """Return the records that make retention keep the jobs that another caller had already submitted."""
         names = [reading.JobName(self.handler.name, *each, self.handler.stream) for each in epochs.items()]
-        rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
+        rows = yield from Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
         jobs = [keys.key_of(row.record) for row in rows if row is not None]
         return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]
 
@@ -249,14 +249,14 @@ class Submitter(msgspec.Struct, frozen=True):
         else:
             yield from execution.confirm_claim()
         if replayed := list(calls.keys() - new.keys()):
-            return set((yield Read(partial(_read_operations, stream=self.handler.stream, op_ids=replayed))))
+            return set((yield from Read(partial(_read_operations, stream=self.handler.stream, op_ids=replayed))))
         return set()
 
     def _forget_expired(self, op_ids: list[str]) -> Steps[None]:
         """Forget those of some IDs whose `forget_after` has passed, as `append` does before it uses an ID."""
         forgetter = self.ctx.forgetter
         while forgetter is not None and op_ids:
-            rows = yield Read(partial(reading.read_identities, stream=self.handler.stream, op_ids=op_ids))
+            rows = yield from Read(partial(reading.read_identities, stream=self.handler.stream, op_ids=op_ids))
             op_ids = []
             for op_id, row in rows.items():
                 if (yield from forgetter.forget_id(row, None)):
@@ -287,7 +287,7 @@ class Submitter(msgspec.Struct, frozen=True):
                 replayed.add(op_id)
         unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
         if unknown and (execution.replay.required or execution.replay.skippable):
-            existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
+            existing = yield from Read(partial(_read_operations, stream=stream, op_ids=unknown))
             new = [op_id for op_id in unknown if op_id not in existing]
             if new:
                 yield from check_path(execution, open_call, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
@@ -308,7 +308,7 @@ class Submitter(msgspec.Struct, frozen=True):
         if stream not in submitted:
             recorded = [row.record for row in execution.history.calls.copy().values()]
             op_ids = [str(decode_key(each.key)[1]) for each in recorded if (each.kind, each.name) == ("submit", stream)]
-            submitted[stream] = yield Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
+            submitted[stream] = yield from Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
         operation = submitted[stream].get(op_id)  # If it is missing, it may be in the outbox.
         if operation is None or not append.is_repeat(self.handler.schema, operation, draft):
             raise reject_changed_value(execution, call)

@@ -232,9 +232,9 @@ def _take_value(execution: Execution, open_call: OpenCall, call: CallRecord, cod
         deadline = yield from _read_deadline(execution, call)
         open_sources = []
         if deadline.is_postponed():
-            open_sources = yield Read(partial(_read_open_sources, execution, [topics.message_topic(call.name)]))
+            open_sources = yield from Read(partial(_read_open_sources, execution, [topics.message_topic(call.name)]))
         if inbox.next_value(call.name, deadline.is_met_by) is None:
-            yield Read(partial(inbox.read, name=call.name, is_in_time=deadline.is_met_by))
+            yield from Read(partial(inbox.read, name=call.name, is_in_time=deadline.is_met_by))
         if message := inbox.next_value(call.name, deadline.is_met_by):
             if (yield from _fits(execution, call, message, codec)):
                 yield from _take_turn(execution, open_call, message.record.at, message.position)
@@ -264,7 +264,7 @@ def _fits(execution: Execution, call: CallRecord, message: Row[MessageRecord], c
     result = yield from execution.recorder.record_all([], rejection)
     if isinstance(result, Receipt):
         execution.app.on_error(problem, execution.claim)
-    yield Read(partial(execution.history.inbox.load, wanted=[message.key]))
+    yield from Read(partial(execution.history.inbox.load, wanted=[message.key]))
     return False
 
 
@@ -319,7 +319,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
 
     while not finished:
         yield from block(execution, open_call, Wait(reason="job", name=call.name, topics=(topic,)))
-        finished = yield Read(partial(topics.finished_jobs, topics=[topic]))
+        finished = yield from Read(partial(topics.finished_jobs, topics=[topic]))
     target = finished[topic]
     yield from _take_turn(execution, open_call, target.record.at, target.position)
     if _needs_position(execution, open_call, call):
@@ -380,7 +380,7 @@ def _find_sources(
         elif deleted and (topic := deleted.get(topics.deleted_prefix(source.handler, source.op_id))):
             found[source] = topic
     if names := [source for source in sources if source not in found and isinstance(source, JobName)]:
-        found |= yield Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
+        found |= yield from Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
     others = [name for name in names if name not in found]
     jobs = (yield from find(others)) if others else []
     found.update(zip(others, (topics.job_topic(row.record) for row in jobs), strict=True))
@@ -417,7 +417,7 @@ def _gather(
         last = ready[chosen[-1]]
         if last.record is None and not execution.replay.is_alone(open_call):
             # Only the record has the time, which orders this wait among those of other branches.
-            finished = yield Read(partial(topics.finished_jobs, topics=chosen[-1:]))
+            finished = yield from Read(partial(topics.finished_jobs, topics=chosen[-1:]))
             last = finished.get(chosen[-1], last)
         yield from _take_turn(execution, open_call, last.record and last.record.at, last.position)
     else:
@@ -436,7 +436,7 @@ def _wait_until_ready(
         deadline = yield from _read_deadline(execution, call)
         open_sources = []
         if deadline.is_postponed():
-            open_sources = yield Read(partial(_read_open_sources, execution, wanted))
+            open_sources = yield from Read(partial(_read_open_sources, execution, wanted))
         read = Read(partial(_read_in_time, execution.history.inbox, wanted, deadline))
         ready = yield read
         if not needs_all and topics.message_names(ready) and len(wanted) > 1:
@@ -491,7 +491,7 @@ def _record_sources(
     watched = [row.record for row in jobs if row.record.parent != execution.key]
     if watched:
         names = [JobName(job.handler, job.op_id, job.epoch, job.stream) for job in watched]
-        yield Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
+        yield from Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
 
 
 def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps[None]:
@@ -508,7 +508,7 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
         raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself; remove that wait"))
     if not own.order or not later:
         return
-    payloads = yield Read(partial(reading.read_payloads, jobs=later))
+    payloads = yield from Read(partial(reading.read_payloads, jobs=later))
     for row, payload in zip(later, payloads, strict=True):
         order = row.record.order or intake.try_order(execution.ctx, execution.handler, payload)
         if own.order in (order, keys.SCHEDULE_ORDER):

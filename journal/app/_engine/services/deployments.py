@@ -27,9 +27,9 @@ def find_neglected(app: AppContext, start: bytes) -> Steps[tuple[list[bytes], by
     That is `b""` after the last page. While a deployment lasts, any process may store its own bounds in a count.
     """
     span = max(start, keys.SATURATED), prefix_end(keys.SATURATED)
-    rows = yield Read(lambda reader: list(islice(store.scan_valid(reader, *span), PAGE_RECORDS)), basis=set())
+    rows = yield from Read(lambda reader: list(islice(store.scan_valid(reader, *span), PAGE_RECORDS)), basis=set())
     wanted, neglected = [row.record.count for row in rows], []
-    counts = yield Read(lambda reader: LimitStates(reader, app.ctx.now(), app).load(wanted), basis=set())
+    counts = yield from Read(lambda reader: LimitStates(reader, app.ctx.now(), app).load(wanted), basis=set())
     for row, count in zip(rows, counts, strict=True):
         wake_at = count.wake_at()
         is_late = wake_at is not None and wake_at < (row.record.check_at or store.TIME_MAX)
@@ -46,10 +46,10 @@ def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[None]:
     It counts as removed if neither this app nor any live worker declares the effect, or uses the limit in the same
     way: as a whole, or by value.
     """
-    held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.declared)]
+    held = [topic for topic in (yield from Read(_held_topics)) if not _is_declared(topic, app.declared)]
     if not held:
         return
-    for worker in (yield Read(lambda _: reading.read_workers(app.ctx.store))).values():
+    for worker in (yield from Read(lambda _: reading.read_workers(app.ctx.store))).values():
         held = [topic for topic in held if not _is_declared(topic, worker.declared)]
     for topic in held:
         start: bytes | None = b""
@@ -89,5 +89,5 @@ def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, r
 
 def unassign(ctx: Context, lane: bytes) -> Steps[None]:
     """Let any worker claim the jobs of a lane whose worker has stopped."""
-    rows = yield Read(partial(first_rows, prefix=lane, limit=PAGE_RECORDS))
+    rows = yield from Read(partial(first_rows, prefix=lane, limit=PAGE_RECORDS))
     yield combine(change(row, "unassign", ctx.now(), assignee=0) for row in rows)

@@ -27,7 +27,7 @@ def due_lookups(
     found: list[Row[CallRecord]] = []
     start, now = b"", ctx.now()
     while len(found) < limit:
-        rows = yield Read(partial(first_rows, prefix=keys.LOOKUPS, limit=1, start=start))
+        rows = yield from Read(partial(first_rows, prefix=keys.LOOKUPS, limit=1, start=start))
         if not rows:
             break
         row = rows[0]
@@ -37,7 +37,7 @@ def due_lookups(
             continue
         start = row.key + b"\x00"
         if row.position not in executing:
-            state = yield Read(partial(read_effect, encoded_key=call.key))
+            state = yield from Read(partial(read_effect, encoded_key=call.key))
             if state is None or (yield from running_owner(ctx, state)) is None:
                 found.append(row)
     return found

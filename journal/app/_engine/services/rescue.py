@@ -22,8 +22,8 @@ def rescue(
 
     Their owner is dead or silent, or `executing` has that owner but not the position of the claim.
     """
-    rows = yield Read(lambda reader: all_rows(reader, keys.CLAIMS))
-    dead = yield Read(
+    rows = yield from Read(lambda reader: all_rows(reader, keys.CLAIMS))
+    dead = yield from Read(
         lambda _: reading.dead_among(app.ctx.store, {row.record.owner for row in rows} - executing.keys())
     )
     for row in rows:

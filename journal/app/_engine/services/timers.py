@@ -23,7 +23,7 @@ from journal.app._engine.running.history import History
 def fire_timers(app: AppContext) -> Steps[None]:
     """Act on the first timers that are due. That needs no application code, so any worker does it for all handlers."""
     now = app.ctx.now()
-    rows = yield Read(
+    rows = yield from Read(
         lambda reader: list(islice(store.scan_valid(reader, TIMERS, TIMERS + pack_u64(now + 1)), PAGE_RECORDS))
     )
     writes, counts = [], []
@@ -53,7 +53,7 @@ def _release_order(row: Row[JobRecord], at: int, reader: Reader, _: object) -> W
 
 def _check_sources(row: Row[JobRecord], now: int) -> Steps[None]:
     """Wake a job whose `wait_all` is over. Otherwise make it wait for the next source, without running its handler."""
-    topic, used = yield Read(partial(_find_missing_source, job=row.record))
+    topic, used = yield from Read(partial(_find_missing_source, job=row.record))
 
     def decide(reader: Reader, _: object) -> Write:
         if topics.has_changed(reader, keys.key_of(row.record), [topic], used):

@@ -51,7 +51,7 @@ class TopicPoller:
         """Wake the first jobs of each topic that has changed."""
         start = POLLED_TOPICS
         walks, self.walks = self.walks, {}
-        while rows := (yield Read(partial(first_rows, prefix=WAITERS, limit=1, start=start))):
+        while rows := (yield from Read(partial(first_rows, prefix=WAITERS, limit=1, start=start))):
             prefix = rows[0].key[: keys.TOPIC_PREFIX_BYTES]
             (topic,) = (topic for topic in keys.topics_of(rows[0].record) if keys.waiters_prefix(topic) == prefix)
             yield from self._check(Topic(topic[:1]), topic[1:], prefix, rows[0].record, walks)
@@ -62,18 +62,18 @@ class TopicPoller:
     ) -> Steps[None]:
         match kind:
             case Topic.END_OF_ATTEMPT:
-                state = yield Read(partial(read_effect, encoded_key=target))
+                state = yield from Read(partial(read_effect, encoded_key=target))
                 if state is None or (yield from running_owner(self.app.ctx, state)) is None:
                     yield from self._wake(prefix)
             case Topic.CONFIRMATION:
-                restore = yield Read(store.read_restored)
+                restore = yield from Read(store.read_restored)
                 if restore is None or restore.confirmed_at:
                     yield from self._wake(prefix)
             case Topic.RESUMPTION:
-                if not (yield Read(lambda reader: reader.get([keys.pause_key("effect", target.decode())])))[0]:
+                if not (yield from Read(lambda reader: reader.get([keys.pause_key("effect", target.decode())])))[0]:
                     yield from self._wake(prefix)
             case Topic.SETTLEMENT:
-                if not may_still_happen((yield Read(partial(read_effect, encoded_key=target)))):
+                if not may_still_happen((yield from Read(partial(read_effect, encoded_key=target)))):
                     yield from self._note_settled(prefix, kind + target)
             case Topic.DESCENDANTS:
                 walk = walks.get(target) or cancelling.Walk(self.app.ctx, first)
@@ -93,7 +93,7 @@ class TopicPoller:
 
     def _wake(self, prefix: bytes, end: bytes = b"", assignee: int = 0) -> Steps[None]:
         end = end or prefix_end(prefix)
-        rows = yield Read(lambda reader: list(islice(store.scan_valid(reader, prefix, end), PAGE_RECORDS)))
+        rows = yield from Read(lambda reader: list(islice(store.scan_valid(reader, prefix, end), PAGE_RECORDS)))
         yield from self._wake_jobs(rows, assignee)
 
     def _wake_jobs(self, rows: list[Row[JobRecord]], assignee: int, tries: tuple[str, ...] = ()) -> Steps[None]:
@@ -104,7 +104,7 @@ class TopicPoller:
     def _note_settled(self, prefix: bytes, topic: bytes) -> Steps[None]:
         """Remove an effect from those for which finished jobs hold their groups. After the last, the timer is due."""
         now, writes = self.app.ctx.now(), []
-        for row in (yield Read(partial(first_rows, prefix=prefix, limit=PAGE_RECORDS))):
+        for row in (yield from Read(partial(first_rows, prefix=prefix, limit=PAGE_RECORDS))):
             remaining = tuple(other for other in row.record.topics if other != topic)
             writes.append(change(row, "settle", now, topics=remaining, due_at=row.record.due_at if remaining else now))
         yield combine(writes)
@@ -116,13 +116,13 @@ class TopicPoller:
         """
         while True:
             start = self._decoded_through.get(handler.name, b"")
-            rows = yield Read(partial(first_rows, prefix=prefix, limit=_DECODED_JOBS_MAX, start=start))
+            rows = yield from Read(partial(first_rows, prefix=prefix, limit=_DECODED_JOBS_MAX, start=start))
             if not rows:
                 if self.repeats:
                     self._decoded_through.pop(handler.name, None)
                 return
             self._decoded_through[handler.name] = rows[-1].key + b"\x00"
-            payloads = yield Read(partial(reading.read_payloads, jobs=rows))
+            payloads = yield from Read(partial(reading.read_payloads, jobs=rows))
             pairs = zip(rows, payloads, strict=True)
             fitting = [row for row, payload in pairs if intake.find_error(self.app.ctx, handler, row, payload) is None]
             # A worker that declares more fields may be the one that has parked them, and would do so again.
