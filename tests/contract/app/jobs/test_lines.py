@@ -7,7 +7,7 @@ import pytest
 
 from journal import App, NotPerformed, RetryAfter
 from journal.testing import fast_forward
-from tests.contract.jobs.limits import LIMITED, seconds
+from tests.contract.app.jobs.limits import LIMITED, seconds
 from tests.support.apps import DAY
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub

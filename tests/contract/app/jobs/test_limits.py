@@ -17,7 +17,7 @@ from journal.app._engine.model.declarations import POLL_SECONDS
 from journal.app._engine.running import blocking
 from journal.app.worker import services
 from journal.errors import LimitExceededError
-from tests.contract.jobs.limits import LIMITED, seconds
+from tests.contract.app.jobs.limits import LIMITED, seconds
 from tests.support.apps import DAY
 from tests.support.postgres import sql
 from tests.support.races import Races
