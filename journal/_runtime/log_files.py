@@ -57,7 +57,7 @@ class _LongLineError(Exception):
     """Raised with the number of a line that exceeds `_LINE_BYTES_MAX`."""
 
 
-class _Part(NamedTuple):
+class _LinePart(NamedTuple):
     """A piece of a container's output. The last part of a line ends with a line break."""
 
     stream: str
@@ -152,7 +152,7 @@ def _are_bytes(codes: list[Any]) -> bool:
     return all(isinstance(code, int) and code in range(256) for code in codes)
 
 
-def _cri_part(text: bytes) -> _Part | None:
+def _cri_part(text: bytes) -> _LinePart | None:
     """Parse a line of containerd or CRI-O, which tag all parts but the last with `P`, and split even short lines."""
     prefix = _CRI_PREFIX.match(text)
     if prefix is None:
@@ -160,10 +160,10 @@ def _cri_part(text: bytes) -> _Part | None:
     content = text[prefix.end() :]
     if prefix["tag"] == b"P":
         content = content.rstrip(b"\r\n")
-    return _Part(prefix["stream"].decode(), content)
+    return _LinePart(prefix["stream"].decode(), content)
 
 
-def _docker_part(text: bytes) -> _Part | None:
+def _docker_part(text: bytes) -> _LinePart | None:
     """Parse a line of Docker's `json-file` driver."""
     entry = _decode_json(text, _DockerEntry) if text.startswith(b'{"log":') else None
     if entry is None:
@@ -171,10 +171,10 @@ def _docker_part(text: bytes) -> _Part | None:
     content = entry.log.encode()
     if len(content) < _DOCKER_PART_BYTES:  # Log collectors use the same fields for whole lines without a line break.
         content = content.removesuffix(b"\n") + b"\n"
-    return _Part(entry.stream, content)
+    return _LinePart(entry.stream, content)
 
 
-def _join_parts(parse_part: Callable[[bytes], _Part | None], lines: _Lines) -> _Lines:
+def _join_parts(parse_part: Callable[[bytes], _LinePart | None], lines: _Lines) -> _Lines:
     """Join the parts of each stream. Those of standard output and standard error can alternate."""
     unfinished: dict[str, tuple[int, bytearray]] = {}
     for number, text in lines:

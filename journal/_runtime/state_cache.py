@@ -6,7 +6,7 @@ import threading
 from collections import OrderedDict
 from typing import Final
 
-from journal._core.log.hooks import State
+from journal._core.log.hooks import StreamState
 from journal._support.sizes import VALUE_BYTES_MAX
 
 STATES_MAX: Final = 4_096
@@ -24,10 +24,10 @@ class StateCache:
     def __init__(self) -> None:
         self.generation = 0
         self._bytes = 0
-        self._states: OrderedDict[str, State] = OrderedDict()
+        self._states: OrderedDict[str, StreamState] = OrderedDict()
         self._lock = threading.RLock()  # a signal handler may interrupt the thread that holds it
 
-    def get(self, stream: str) -> State | None:
+    def get(self, stream: str) -> StreamState | None:
         """Return the cached state, which may be out of date. Only `put` marks a state as recently used."""
         return self._states.get(stream)
 
@@ -38,7 +38,7 @@ class StateCache:
             self._bytes = 0
             self.generation += 1
 
-    def put(self, stream: str, state: State, generation: int) -> None:
+    def put(self, stream: str, state: StreamState, generation: int) -> None:
         """Cache a state, unless a later state is cached or `clear` was called since the caller read `generation`."""
         with self._lock:
             if generation != self.generation:

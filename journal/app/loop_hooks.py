@@ -31,7 +31,7 @@ def install(loop: asyncio.AbstractEventLoop) -> None:
     """Add the hooks that a loop lacks. Other code may have removed or replaced one since the last execution."""
     for name in ("create_task", "get_task_factory", "call_at", "call_later", "run_in_executor"):
         if module_of(getattr(loop, name)) != __name__:
-            setattr(loop, name, getattr(_Hooks(loop), name))
+            setattr(loop, name, getattr(_LoopHooks(loop), name))
     check_gather()
 
 
@@ -64,7 +64,7 @@ def check_anyio() -> None:
         raise RuntimeError(f"an async handler can miss a cancellation by AnyIO {version}; install AnyIO 4.7 or later")
 
 
-class _Hooks:
+class _LoopHooks:
     """Wraps methods of a loop, and keeps the names of their parameters.
 
     asyncio's `call_later` calls `call_at`, and uvloop does the reverse. A timer is noted only once, because the inner

@@ -9,7 +9,7 @@ import typer
 from journal._codec.text import format_schedule
 from journal.admin import Admin, ScheduleStatus
 from journal.cli import change_options, common
-from journal.cli.tables import Items
+from journal.cli.tables import ListCell
 
 _LAST_JOBS: Final = 3
 
@@ -22,7 +22,7 @@ def schedule_row(admin: Admin, schedule: ScheduleStatus) -> common.Row:
         "when": format_schedule(schedule.when, schedule.timezone),
         "next tick": schedule.next_at and common.format_time(schedule.next_at),
         "late by": common.format_seconds(schedule.late_seconds) if schedule.is_late else "-",
-        "last jobs": Items([f"{job.id} {job.status}" for job in jobs], ", "),
+        "last jobs": ListCell([f"{job.id} {job.status}" for job in jobs], ", "),
     }
 
 

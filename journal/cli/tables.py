@@ -20,7 +20,7 @@ from rich.text import Text
 from journal._support.redaction import escape
 
 Row = dict[str, object]
-"""The cells of a row by their column names. Only `Prose`, `Excerpt` and `Items` are ever split."""
+"""The cells of a row by their column names. Only `Prose`, `Excerpt` and `ListCell` are ever split."""
 
 _GAP: Final = "  "
 _INDENT: Final = "  "
@@ -45,7 +45,7 @@ class Excerpt(str):
 
 
 @dataclass(frozen=True)
-class Items:
+class ListCell:
     """A cell that lists values such as IDs. It may continue on the next line after any value."""
 
     values: list[str]
@@ -161,7 +161,7 @@ def _split(cell: object, width: int) -> list[str]:
         return _wrap(text, width)
     if isinstance(cell, Excerpt):
         return _shorten(text, width)
-    if isinstance(cell, Items):
+    if isinstance(cell, ListCell):
         pieces: list[str] = []
         for value in cell.values:
             if pieces:

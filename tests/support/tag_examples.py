@@ -167,12 +167,12 @@ def delay_commits(patch: pytest.MonkeyPatch) -> None:
 
 def remove_tag_guards(patch: pytest.MonkeyPatch) -> None:
     """Plant a bug: let a command commit even if a value that it has read has got another event."""
-    read = commands._Attempt.read
+    read = commands._CommandAttempt.read
 
-    def read_without_guards(attempt: commands._Attempt, *arguments: Any, **options: Any) -> Any:
+    def read_without_guards(attempt: commands._CommandAttempt, *arguments: Any, **options: Any) -> Any:
         guards = attempt._guards.copy()
         events = read(attempt, *arguments, **options)
         attempt._guards = guards
         return events
 
-    patch.setattr(commands._Attempt, "read", read_without_guards)
+    patch.setattr(commands._CommandAttempt, "read", read_without_guards)

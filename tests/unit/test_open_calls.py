@@ -8,26 +8,26 @@ from typing import Any
 
 import pytest
 
-from journal.app._engine.running.branches import OpenCall, Replay
+from journal.app._engine.running.branches import CallReplay, OpenCall
 
 
 @pytest.fixture
-def replay() -> Replay:
+def replay() -> CallReplay:
     app: Any = SimpleNamespace(ctx=SimpleNamespace(monotonic=time.monotonic), new_lock=threading.RLock)
-    return Replay(app, lambda: None)
+    return CallReplay(app, lambda: None)
 
 
-def start(replay: Replay, *, is_async: bool) -> OpenCall:
+def start(replay: CallReplay, *, is_async: bool) -> OpenCall:
     turn = OpenCall(is_main=False, is_async=is_async, can_block=True, started_at=0)
     replay.start(turn)
     return turn
 
 
-def has_to_wait(replay: Replay) -> bool:
+def has_to_wait(replay: CallReplay) -> bool:
     return next(replay.take_turn(start(replay, is_async=False), (2,)), None) is not None
 
 
-def test_cancelled_call_does_not_stay_in_line(replay: Replay) -> None:
+def test_cancelled_call_does_not_stay_in_line(replay: CallReplay) -> None:
     cancelled = start(replay, is_async=True)
     replay.end(cancelled)
     steps = replay.take_turn(cancelled, (1,))
@@ -38,7 +38,7 @@ def test_cancelled_call_does_not_stay_in_line(replay: Replay) -> None:
     assert not has_to_wait(replay)
 
 
-def test_cancelled_call_does_not_keep_its_turn(replay: Replay) -> None:
+def test_cancelled_call_does_not_keep_its_turn(replay: CallReplay) -> None:
     cancelled = start(replay, is_async=False)
     replay.end(cancelled)
     assert list(replay.take_turn(cancelled, (1,))) == []

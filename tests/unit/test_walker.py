@@ -8,7 +8,7 @@ from typing import NamedTuple, Self, TypeVar
 
 from recovery import Intent, Settled
 from recovery.requests import Steps
-from recovery.source import Operation, Options, Status, Unsettled
+from recovery.source import EffectEnding, Operation, Unsettled, WalkOptions
 from recovery.walker import Walker
 
 T = TypeVar("T")
@@ -40,9 +40,9 @@ class FakeEffect:
     def read_status(self) -> Steps[Unsettled]:
         return done(Unsettled(is_new=True))
 
-    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> Steps[Status]:
+    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> Steps[EffectEnding]:
         self.calls.append(f"settle {self.intent.key}, then {following and following.intent.key}")
-        return done(Status(self.intent.run()))
+        return done(EffectEnding(self.intent.run()))
 
     def withdraw(self) -> Steps[None]:
         self.calls.append(f"withdraw {self.intent.key}")
@@ -97,7 +97,7 @@ def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_fai
     def intents(order: Order) -> list[Intent]:
         return [Intent(order.op_id, lambda: "failed" if order.op_id == "bob" else "ran"), Intent("mail", lambda: "ran")]
 
-    settled = perform(Walker(source, 0, Options(intents=intents)).walk())
+    settled = perform(Walker(source, 0, WalkOptions(intents=intents)).walk())
 
     assert source.calls == [
         "settle ann, then mail",

@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import Final
 
 from journal._core.consumers.cursor_rows import SAVE_SECONDS
-from journal._core.consumers.effect_calls import PlannedEffect, PlannedEvent
+from journal._core.consumers.effect_calls import ConsumerEffect, ConsumerEvent
 from journal._core.consumers.ownership import OwnedCursor
 from journal._core.consumers.source import JournalSource, log_line
 from journal._core.log.waiting import stream_key
 from journal._core.requests import Block, Context, Read, Steps, Watch
 from journal.values import Committed
 from recovery import Settled
-from recovery.source import Options
+from recovery.source import WalkOptions
 from recovery.walker import Walker
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05
@@ -26,14 +26,14 @@ _SEARCH_SECONDS: Final = 0.02
 """The end of an event causes another search only this long after the previous one. New events cause one at once."""
 
 
-class LiveWalker(Walker[Committed, PlannedEffect]):
+class LiveWalker(Walker[Committed, ConsumerEffect]):
     """Saves `cursor` itself. If a worker saved it, the next check would take that for an operator's move."""
 
     _source: JournalSource
     _sleeper: Watch
 
     def __init__(
-        self, ctx: Context, source: JournalSource, after: int, options: Options[Committed], cursor: OwnedCursor
+        self, ctx: Context, source: JournalSource, after: int, options: WalkOptions[Committed], cursor: OwnedCursor
     ) -> None:
         super().__init__(source, after, options)
         self._ctx = ctx
@@ -44,7 +44,7 @@ class LiveWalker(Walker[Committed, PlannedEffect]):
         self._saved_at = ctx.monotonic()  # A check of the row counts too.
         self._has_lost_cursor = False
 
-    def _end(self, operation: PlannedEvent) -> Steps[None]:
+    def _end(self, operation: ConsumerEvent) -> Steps[None]:
         yield from super()._end(operation)
         self._cursor.position = self._window.cursor
         # A busy walk may never wait.

@@ -12,7 +12,7 @@ import msgspec
 from journal._core.consumers.lag import SKIP_RECORDS
 
 
-class Walk(msgspec.Struct, frozen=True, kw_only=True):
+class WalkPositions(msgspec.Struct, frozen=True, kw_only=True):
     """How far a walk has got. All numbers are positions in the log.
 
     Attributes:
@@ -39,7 +39,7 @@ class Walk(msgspec.Struct, frozen=True, kw_only=True):
         return self.read_through
 
 
-def next_cursor(walk: Walk, next_skip: int | None = None) -> int:
+def next_cursor(walk: WalkPositions, next_skip: int | None = None) -> int:
     """Return the cursor from which the next walk should start. `next_skip` is the next skipped event, if any."""
     furthest = walk.settled_through
     if next_skip == furthest + 1:

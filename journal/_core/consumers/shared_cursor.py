@@ -9,14 +9,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal import _store
-from journal._core.consumers.cursor_rows import SavedCursor
+from journal._core.consumers.cursor_rows import CursorView
 from journal._core.consumers.ownership import is_running
 from journal._core.log.cursors import EFFECT_KINDS, RECOVER_KIND
 from journal._core.requests import Read, RoundAbortedError, Steps
 from journal._format.records import CursorRow, StoredEffectEvent
 
 
-class SharedCursor(SavedCursor):
+class SharedCursor(CursorView):
     """One call's view of such a cursor. The stored row may be ahead of `row`. A running `consume` remains its owner."""
 
     def create(self, position: int) -> Steps[None]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from journal._codec.exactness import check_exact, check_no_constants, check_unshared
 from journal._codec.payloads import ValueRejectedError
-from journal._core.log.hooks import Aggregate, EventRef, Hooks, State, invalid_operation
+from journal._core.log.hooks import Aggregate, EventRef, Hooks, StreamState, invalid_operation
 from journal._core.log.schemas import decode_envelopes
 from journal._format.records import OperationRecord
 from journal._support.sizes import VALUE_BYTES_MAX
@@ -49,7 +49,12 @@ class Folder:
         return self.hooks.call(ref, "apply", self.reducer.apply, value, event)
 
     def apply_checked(
-        self, state: State, ref: EventRef, source: OperationRecord | Committed, data: Any, decode: Callable[[], Any]
+        self,
+        state: StreamState,
+        ref: EventRef,
+        source: OperationRecord | Committed,
+        data: Any,
+        decode: Callable[[], Any],
     ) -> bytes:
         """Return the JSON of the next state, after all checks of an append. `decode` returns another copy of `data`."""
         sequence = state.sequence + 1
@@ -81,7 +86,7 @@ class Folder:
             raise invalid_operation(ref, f"{name} returned a state that cannot be stored: {error}") from error
 
 
-class Replay:
+class StateReplay:
     """Applies stored events to a state, a page at a time.
 
     With `checks_each`, each event gets the checks of an append. If the reducer has `copy=False`, the events are also
@@ -92,7 +97,7 @@ class Replay:
         state: The last state that was encoded. It is up to date once `sequence` has reached `through`.
     """
 
-    def __init__(self, folder: Folder, start: State, through: int, *, checks_each: bool = False) -> None:
+    def __init__(self, folder: Folder, start: StreamState, through: int, *, checks_each: bool = False) -> None:
         self.sequence = start.sequence
         self.state = start
         self._folder = folder

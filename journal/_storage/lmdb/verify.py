@@ -19,16 +19,16 @@ Read = Callable[..., Any]
 
 def check_snapshot(snapshot: Snapshot) -> Iterator[Finding]:
     """Verify a file that other threads or processes may be writing to."""
-    return _Verifier(lambda function, *arguments: function(snapshot, *arguments)).findings()
+    return _LmdbVerifier(lambda function, *arguments: function(snapshot, *arguments)).findings()
 
 
 def require_valid(read: Read) -> None:
     """Verify a file that has no writer, and raise the first finding as `CorruptRecordError`."""
-    for finding in _Verifier(read).findings():
+    for finding in _LmdbVerifier(read).findings():
         raise CorruptRecordError(finding.position, f"{finding.table}: {finding.problem}")
 
 
-class _Verifier(Verifier):
+class _LmdbVerifier(Verifier):
     def __init__(self, read: Read) -> None:
         super().__init__(read(journal_id), log_items(read))
         self._read = read

@@ -34,7 +34,7 @@ _OUTCOMES: Final = {
 }
 
 
-class Answer(msgspec.Struct, frozen=True):
+class AnswerDescription(msgspec.Struct, frozen=True):
     """One of the three answers to a hold, in the words that the command line and the web interface share.
 
     Attributes:
@@ -53,7 +53,7 @@ class Answer(msgspec.Struct, frozen=True):
 class _HeldJob(NamedTuple):
     handler: str
     id: str
-    hold: records.Hold
+    hold: records.StoredHold
 
 
 def count_held(reader: Reader) -> int:
@@ -62,7 +62,7 @@ def count_held(reader: Reader) -> int:
     return len({key_of(row.record) for row in scan_valid(reader, prefix, prefix_end(prefix))})
 
 
-def read_hold(store: Store, held: records.Hold) -> Hold:
+def read_hold(store: Store, held: records.StoredHold) -> Hold:
     """Return a held call with the logged calls that hold it now."""
     answers = job_holds.read_answers(store, held)
     # A family can have thousands of logged calls, so those that most likely concern the held call come first.
@@ -83,7 +83,7 @@ def read_hold(store: Store, held: records.Hold) -> Hold:
     )
 
 
-def _others_held_by_family(reader: Reader, held: records.Hold) -> list[_HeldJob]:
+def _others_held_by_family(reader: Reader, held: records.StoredHold) -> list[_HeldJob]:
     """Return the other jobs that a call's family holds at the same function. Some may have further holds."""
     prefix = waiters_prefix(Topic.HOLD + family_group(held.family))
     others = []
@@ -96,7 +96,7 @@ def _others_held_by_family(reader: Reader, held: records.Hold) -> list[_HeldJob]
     return others
 
 
-def _held_call(held: records.Hold) -> Call:
+def _held_call(held: records.StoredHold) -> Call:
     return Call("effect", held.name, decode_key(held.key), decode_json(held.arguments or b"null"))
 
 
@@ -149,7 +149,7 @@ def describe_logged(call: LoggedCall) -> str:
     return ", ".join(parts)
 
 
-def describe_answers(hold: Hold) -> list[Answer]:
+def describe_answers(hold: Hold) -> list[AnswerDescription]:
     """Return the three answers to a hold that has not ended."""
     released = "this job and its family" if hold.releases_family else "this job"
     running = (
@@ -159,20 +159,20 @@ def describe_answers(hold: Hold) -> list[Answer]:
     if hold.released_counts:
         running += f" {_describe_release(hold)}"
     return [
-        Answer(
+        AnswerDescription(
             action="force",
             title="Decline the call",
             condition="Right if it contradicts a logged call, like a refund of an order that was shipped.",
             consequence="The call does not run. The job is cancelled without its cleanup, and nothing is undone.",
         ),
-        Answer(
+        AnswerDescription(
             action="accept-changes",
             title="Accept it as a logged call",
             condition="Right if it is the same work as a logged call, and only its arguments or its job's ID differ.",
             consequence=_describe_accepting(hold),
             is_possible=hold.accepting != "stays-parked",
         ),
-        Answer(
+        AnswerDescription(
             action="as-new",
             title="Run it as a new call",
             condition="Right if it is further work, which neither repeats nor contradicts any logged call.",

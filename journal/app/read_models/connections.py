@@ -21,7 +21,7 @@ _FLUSHES_MAX: Final = 100
 
 
 @dataclass(frozen=True)
-class Connection:
+class ModelConnection:
     """The connection for one transaction of a read model.
 
     Attributes:
@@ -74,27 +74,27 @@ class Connection:
         raise RuntimeError(f"the session still has changes after {_FLUSHES_MAX} flushes; check its flush listeners")
 
 
-async def acquire(stack: contextlib.AsyncExitStack, connect: Callable[[], Any], *, is_async: bool) -> Connection:
+async def acquire(stack: contextlib.AsyncExitStack, connect: Callable[[], Any], *, is_async: bool) -> ModelConnection:
     """Get a connection from `connect`. The stack closes it or gives it back, if it belongs to the library."""
     # Calling a scoped session would return the caller's session, which looks like any other.
     db: Any = connect if _is_scoped_session(connect) else await resolved(connect())
 
     if is_instance(db, "sqlite3", "Connection"):
         stack.callback(db.close)  # Its own context manager would leave it open.
-        return Connection(db)
+        return ModelConnection(db)
 
     db = await enter(stack, db)
     if _is_scoped_session(db):
         session = await enter(stack, db.session_factory())
         # If the factory is bound to the caller's connection, as in many tests, a rollback must undo only our work.
         getattr(session, "sync_session", session).join_transaction_mode = "create_savepoint"
-        return Connection(session, scoped_session=db)
+        return ModelConnection(session, scoped_session=db)
 
     if django_connections.is_connection(db) and not is_async:  # `Tables` refuses it for an `async def`.
         stack.callback(django_connections.close_if_old, db)
-        return Connection(db, is_in_callers_transaction=django_connections.is_in_callers_transaction(db))
+        return ModelConnection(db, is_in_callers_transaction=django_connections.is_in_callers_transaction(db))
 
-    return Connection(db)
+    return ModelConnection(db)
 
 
 async def resolved(result: Any) -> Any:

@@ -42,14 +42,14 @@ class Moment(enum.Enum):
     AFTER_EFFECT = enum.auto()
 
 
-class Request(msgspec.Struct, frozen=True):
+class ProviderRequest(msgspec.Struct, frozen=True):
     """The body of every request. `key` is the delivery ID, and attempts are numbered from 1."""
 
     key: str
     attempt: int = 1
 
 
-class Provider:
+class ProviderDatabase:
     """The server's durable state, in SQLite. Each action returns the effect's receipt, or `None` if there is none."""
 
     def __init__(self, path: Path) -> None:
@@ -61,7 +61,7 @@ class Provider:
             CREATE TABLE cancelled (key TEXT, attempt INTEGER);
         """)
 
-    def perform(self, request: Request) -> str | None:
+    def perform(self, request: ProviderRequest) -> str | None:
         """Perform the effect, unless this attempt was cancelled or an idempotent provider has seen the key."""
         row = (request.key, request.attempt)
         if self._db.execute("SELECT 1 FROM cancelled WHERE key = ? AND attempt >= ?", row).fetchone():
@@ -70,12 +70,12 @@ class Provider:
             self._db.execute("INSERT INTO performed VALUES (?, ?)", row)
         return self.find(request)
 
-    def find(self, request: Request) -> str | None:
+    def find(self, request: ProviderRequest) -> str | None:
         """Look up the effect. `None` is inconclusive, because a delayed request may still arrive."""
         row = self._db.execute("SELECT rowid FROM performed WHERE key = ?", (request.key,)).fetchone()
         return f"receipt-{row[0]}" if row else None
 
-    def cancel(self, request: Request) -> str | None:
+    def cancel(self, request: ProviderRequest) -> str | None:
         """Block this attempt if it arrives later. Return the effect's receipt, or `None` if it was not performed."""
         self._db.execute("INSERT INTO cancelled VALUES (?, ?)", (request.key, request.attempt))
         return self.find(request)
@@ -89,14 +89,14 @@ class Provider:
         self._db.close()
 
 
-class Client(msgspec.Struct, frozen=True):
+class ProviderClient(msgspec.Struct, frozen=True):
     """Calls a provider on a local port."""
 
     port: int
     seed: int
 
-    def call(self, action: str, request: Request) -> str | None:
-        """Call the `Provider` method named `action` and return its result."""
+    def call(self, action: str, request: ProviderRequest) -> str | None:
+        """Call the `ProviderDatabase` method named `action` and return its result."""
         if action == "perform":
             _delay(self.seed, "connect", request)
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=_TIMEOUT_SECONDS)
@@ -107,7 +107,7 @@ class Client(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bool]) -> Iterator[int]:
+def serve(provider: ProviderDatabase, seed: int, kill_if_due: Callable[[str, Moment], bool]) -> Iterator[int]:
     """Serve on a free local port, and yield the port. On exit, wait for requests in progress.
 
     `kill_if_due` is called with the key before and after each effect. If it returns true, the request is dropped.
@@ -115,7 +115,7 @@ def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bo
     actions = {"/perform": provider.perform, "/find": provider.find, "/cancel": provider.cancel}
     lock = threading.Lock()
 
-    class Handler(http.server.BaseHTTPRequestHandler):
+    class RequestHandler(http.server.BaseHTTPRequestHandler):
         timeout = _TIMEOUT_SECONDS
 
         def handle(self) -> None:
@@ -124,7 +124,9 @@ def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bo
                 super().handle()
 
         def do_POST(self) -> None:
-            request = msgspec.json.decode(self.rfile.read(int(self.headers.get("Content-Length", 0))), type=Request)
+            request = msgspec.json.decode(
+                self.rfile.read(int(self.headers.get("Content-Length", 0))), type=ProviderRequest
+            )
             is_effect = self.path == "/perform"
             if is_effect:
                 _delay(seed, "request", request)
@@ -139,7 +141,7 @@ def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bo
             self.end_headers()
             self.wfile.write(msgspec.json.encode(receipt))
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), RequestHandler) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield server.server_address[1]
@@ -147,7 +149,7 @@ def serve(provider: Provider, seed: int, kill_if_due: Callable[[str, Moment], bo
             server.shutdown()
 
 
-def _delay(seed: int, stage: str, request: Request) -> None:
+def _delay(seed: int, stage: str, request: ProviderRequest) -> None:
     """Simulate network latency. A few delays are long enough for a request to arrive after a restart."""
     rng = random.Random(f"{seed} {stage} {request}")
     time.sleep(rng.uniform(0.2, 0.6) if rng.random() < _SLOW_PROBABILITY else rng.uniform(0.001, 0.005))

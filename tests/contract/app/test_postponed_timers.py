@@ -11,7 +11,7 @@ import pytest
 
 from journal import App
 from journal.admin import Admin
-from journal.app._engine.running.branches import OpenCall, Replay, Wait
+from journal.app._engine.running.branches import CallReplay, OpenCall, Wait
 from journal.cli.postgres import mark_restored
 from journal.testing import ManualClock
 from tests.support.cli import run
@@ -193,13 +193,13 @@ def test_branch_that_goes_on_does_not_end_the_sleep_beside_it(shop: Shop) -> Non
 
 
 def test_sleep_beside_a_busy_branch_ends_after_the_confirmation(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    app, block, reasons = shop.app, Replay.block, set[str]()
+    app, block, reasons = shop.app, CallReplay.block, set[str]()
 
-    def note_wait(replay: Replay, call: OpenCall, wait: Wait) -> None:
+    def note_wait(replay: CallReplay, call: OpenCall, wait: Wait) -> None:
         reasons.add(wait.reason)  # The status of a running job does not show the waits of its branches.
         block(replay, call, wait)
 
-    monkeypatch.setattr(Replay, "block", note_wait)
+    monkeypatch.setattr(CallReplay, "block", note_wait)
 
     @app.step
     async def work() -> None:

@@ -329,7 +329,7 @@ def test_cancel_reaches_a_grandchild_below_a_finished_child(shop: Shop, before: 
     middle = shop.handler(lambda _: leaves.submit(1, id="leaf").id, "middle")
     (root,) = submit(shop.handler(lambda _: [middle.submit(1, id="middle").id, shop.app.wait_for("go")]), "root")
     shop.recover(0, MONTH)
-    before(cancelling.Walk, "__init__", shop.expire)
+    before(cancelling.CancellationWalk, "__init__", shop.expire)
 
     assert root.cancel(children=True)
 

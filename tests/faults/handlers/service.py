@@ -20,8 +20,8 @@ from typing import Any, Final, Literal
 import msgspec
 
 from journal import App, EffectFailedError, EffectUncertainError, NotPerformed, Retry
-from journal.app._engine.running.branches import Replay
-from journal.app._engine.running.history import History
+from journal.app._engine.running.branches import CallReplay
+from journal.app._engine.running.history import CallHistory
 from tests.faults.handlers import branches, invariants
 from tests.faults.handlers.programs import Program, generate
 
@@ -35,13 +35,13 @@ REFUSALS: Final = {"refused-once": 1, "refused-twice": 2}
 
 def _disable_path_check() -> None:
     """Let replays in this process leave out recorded effects, to show that the invariants would notice that."""
-    prepare = History.prepare
+    prepare = CallHistory.prepare
 
-    def prepare_without_required_calls(history: History, replay: Replay) -> None:
+    def prepare_without_required_calls(history: CallHistory, replay: CallReplay) -> None:
         prepare(history, replay)
         replay.required.clear()
 
-    History.prepare = prepare_without_required_calls  # type: ignore[assignment]  # The library has no such option.
+    CallHistory.prepare = prepare_without_required_calls  # type: ignore[assignment]  # The library has no such option.
 
 
 class Batch(msgspec.Struct, frozen=True):

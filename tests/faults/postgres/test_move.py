@@ -90,7 +90,7 @@ def move_until_killed(source: str, target: str, writes: int, first_step: str | N
 
     def start_counting(step: str | None, _: object = None) -> Any:
         if step == first_step:
-            for cls in (PostgresEndpoint, endpoint._Target):
+            for cls in (PostgresEndpoint, endpoint._LmdbTarget):
                 setattr(cls, "_write", killing(cls._write))  # noqa: B010 - mypy forbids assigning a method
         return contextlib.nullcontext(lambda _: None)
 

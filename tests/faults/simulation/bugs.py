@@ -26,7 +26,7 @@ from journal.app._engine.limits.limits import LimitState, LimitStates
 from journal.app._engine.limits.permits import Permit
 from journal.app._engine.queue import relay
 from journal.app._engine.running import history
-from journal.app._engine.running.branches import Replay
+from journal.app._engine.running.branches import CallReplay
 from journal.app._engine.running.command_calls import CommandInJob
 from journal.app._engine.running.execution import Execution
 from journal.app._engine.running.recording import JobRecorder, Recorder
@@ -75,7 +75,7 @@ def _find_nothing(*_: Any) -> Any:
 
 
 def _without_suspicion(real: Any, *arguments: Any) -> Any:
-    return lost_attempts.Review(real(*arguments).restore_id)
+    return lost_attempts.RestoreReview(real(*arguments).restore_id)
 
 
 def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
@@ -205,7 +205,7 @@ JOB_BUGS: Final = {
         {"reply-lost": 0.8, "cancel-races": 0.5, "orders": 5, "steps": 500, "kill": 0, "resolve": 0},
     ),
     "changed code is not detected": Bug(
-        history.History,
+        history.CallHistory,
         "requirements",
         _do_nothing,
         "duplicate|replay|stranded",
@@ -214,7 +214,7 @@ JOB_BUGS: Final = {
     "live claim is taken": Bug(reading, "dead_among", lambda _real, _source, owners: set(owners), "live worker"),
     "one owner stands for all": Bug(reading, "dead_among", _judge_by_first_owner, "live worker", _CROWD),
     "path is not checked": Bug(
-        Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
+        CallReplay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),
     "intent is not guarded by its limits": Bug(
         Permit, "guessed_write", _without_limits, "exceeded|not counted", _LIMITED

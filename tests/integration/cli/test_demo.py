@@ -17,7 +17,7 @@ import pytest
 import journal
 from journal.cli.demo import trial
 from journal.cli.demo.deliveries import generate_deliveries
-from journal.cli.demo.provider import Client, Kind, Provider, Request, serve
+from journal.cli.demo.provider import Kind, ProviderClient, ProviderDatabase, ProviderRequest, serve
 from tests.support.cli import run, run_json
 
 DELIVERIES = generate_deliveries(5, unique=18, repeated=2)
@@ -100,14 +100,14 @@ def test_output_has_one_table_a_verdict_and_commands_to_try(
 def test_duplicated_or_lost_effects_fail_the_demo(
     input_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, violation: str, providers: int
 ) -> None:
-    perform = Provider.perform
+    perform = ProviderDatabase.perform
 
-    def faulty(self: Provider, request: Request) -> str:
+    def faulty(self: ProviderDatabase, request: ProviderRequest) -> str:
         for _ in range(times):
             perform(self, request)
         return "receipt"
 
-    monkeypatch.setattr(Provider, "perform", faulty)
+    monkeypatch.setattr(ProviderDatabase, "perform", faulty)
 
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
@@ -151,7 +151,7 @@ def test_damage_fails_the_demo_unless_a_kill_explains_it(
 
 
 def test_unexpected_exit_is_reported_with_the_seed(input_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Provider, "perform", lambda *_: None)
+    monkeypatch.setattr(ProviderDatabase, "perform", lambda *_: None)
 
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
@@ -169,11 +169,14 @@ def test_unresponsive_service_fails_the_demo(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_provider_rejects_a_cancelled_attempt_that_arrives_late(tmp_path: Path) -> None:
-    with contextlib.closing(Provider(tmp_path / "db")) as provider, serve(provider, 1, lambda *_: False) as port:
-        client = Client(port, 1)
+    with (
+        contextlib.closing(ProviderDatabase(tmp_path / "db")) as provider,
+        serve(provider, 1, lambda *_: False) as port,
+    ):
+        client = ProviderClient(port, 1)
         calls = [("cancel", 1), ("perform", 1), ("find", 1), ("perform", 2), ("find", 2), ("cancel", 2)]
 
-        receipts = [client.call(action, Request("key", attempt)) for action, attempt in calls]
+        receipts = [client.call(action, ProviderRequest("key", attempt)) for action, attempt in calls]
 
         assert receipts == [None] * 3 + ["receipt-1"] * 3
         assert provider.counts() == {"key": 1}

@@ -37,7 +37,7 @@ def verify(directory: str) -> Iterator[Finding]:
             yield Finding("file", None, torn)
 
 
-class Source(NamedTuple):
+class RestoreSteps(NamedTuple):
     """The two steps of a restore. `fill` writes a data file, and `take_over` makes that the mirror's journal."""
 
     fill: Callable[[BinaryIO], None]
@@ -45,7 +45,7 @@ class Source(NamedTuple):
 
 
 @contextlib.contextmanager
-def open_source(directory: str, path: str, *, lossless: bool) -> Iterator[Source]:
+def open_source(directory: str, path: str, *, lossless: bool) -> Iterator[RestoreSteps]:
     """Open a mirror for a restore to `path`. Unless that is `lossless`, the mirror can only be read."""
     with MirrorFiles(directory, writable=lossless) as mirror:
         if lossless:
@@ -60,7 +60,7 @@ def open_source(directory: str, path: str, *, lossless: bool) -> Iterator[Source
         if torn := _describe_torn_frame(mirror, last):
             warnings.warn(torn, RuntimeWarning, stacklevel=5)  # the caller of `journal.restore`
         fill = partial(_fill, _replay(mirror, older, last))
-        yield Source(fill, partial(_take_over, mirror, last, path))
+        yield RestoreSteps(fill, partial(_take_over, mirror, last, path))
 
 
 def _describe_torn_frame(mirror: MirrorFiles, last: Mark) -> str | None:

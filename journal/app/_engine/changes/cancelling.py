@@ -46,13 +46,13 @@ def cancel_with_children(
         return replace(cancel_write(reader, row, at, reason=reason, actor=actor, force=force, **flags), answer=True)
 
     receipt = yield Decision(decide)
-    walk = Walk(ctx, appended(receipt)[0].record)
+    walk = CancellationWalk(ctx, appended(receipt)[0].record)
     while not walk.is_done:
         yield from walk.advance()
     return bool(receipt.write.answer or walk.count)
 
 
-class Walk:
+class CancellationWalk:
     """Cancels the descendants of a marked job, a batch at a time. It must not be used again after an error.
 
     A job can submit children until it is cancelled, so the walk is repeated until it finds nothing to cancel.

@@ -55,7 +55,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     has_stalled: bool = False
     is_sleeper: bool = False
     divergence: records.Divergence | None = None
-    hold: records.Hold | None = None
+    hold: records.StoredHold | None = None
     failures: int | None = None
     is_settled: bool = False
     used_values: frozenset[int] = frozenset()

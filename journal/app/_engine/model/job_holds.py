@@ -20,7 +20,15 @@ from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
 from journal._core.effects import ledger
 from journal._core.effects.reading import read_events
 from journal._core.effects.restore import hold_exemptions, logged_calls, logged_effects
-from journal._format.records import INTENT, UNCERTAIN, Hold, HoldAnswer, LoggedEffectRow, RestoredRow, StoredEffectEvent
+from journal._format.records import (
+    INTENT,
+    UNCERTAIN,
+    HoldAnswer,
+    LoggedEffectRow,
+    RestoredRow,
+    StoredEffectEvent,
+    StoredHold,
+)
 from journal.errors import Key
 from recovery.restores import DOUBTS, Accepting, Candidate, HoldFacts, choose_logged_call, may_be_held, plan_accepting
 
@@ -28,13 +36,13 @@ _NAMED_MAX: Final = 3
 """How many logged calls the error of a held job names. Its details list them all."""
 
 
-class Finding(NamedTuple):
+class HoldFinding(NamedTuple):
     """The reason that a call has to wait.
 
     `first_calls` has a few of the logged calls that it waits for, and `blockers` has the conditions that wake its job.
     """
 
-    hold: Hold
+    hold: StoredHold
     first_calls: list[LoggedEffectRow]
     blockers: list[bytes]
 
@@ -80,8 +88,8 @@ class Applying(NamedTuple):
 
 
 def read_hold(
-    reader: _store.Reader, *, hold: Hold, uses: Container[object], answers: Sequence[HoldAnswer], is_lookup: bool
-) -> Finding | None:
+    reader: _store.Reader, *, hold: StoredHold, uses: Container[object], answers: Sequence[HoldAnswer], is_lookup: bool
+) -> HoldFinding | None:
     """Return why the attempt or the lookup of a call is held, or `None` if it may start.
 
     `hold` describes the call. `uses` has `("effect", encoded_key)` for each effect that the execution has called.
@@ -100,10 +108,10 @@ def read_hold(
     # choice of the blockers, the job would be parked without a call to wait for. So the blockers are chosen first.
     blockers = call.blockers()
     first_calls = list(islice(call.holders(page=_NAMED_MAX), _NAMED_MAX))
-    return Finding(call.hold, first_calls, blockers) if first_calls else None
+    return HoldFinding(call.hold, first_calls, blockers) if first_calls else None
 
 
-def read_answers(reader: _store.Reader, hold: Hold) -> Answers:
+def read_answers(reader: _store.Reader, hold: StoredHold) -> Answers:
     """Return the logged calls that hold a parked job now, and what each answer would do."""
     call = _HeldCall(reader, hold)
     accepting, taken = call.plan_accepting()
@@ -113,13 +121,13 @@ def read_answers(reader: _store.Reader, hold: Hold) -> Answers:
     return Answers(calls, accepting, taken, releases_family=not call.is_family_released)
 
 
-def is_held_only_by_family(reader: _store.Reader, hold: Hold) -> bool:
+def is_held_only_by_family(reader: _store.Reader, hold: StoredHold) -> bool:
     """Return whether a held job would resume if an operator allowed a related job to run the same function."""
     call = _HeldCall(reader, hold)
     return not call.is_held_without_family() and call.is_still_held()
 
 
-def accept(reader: _store.Reader, hold: Hold) -> Applying | None:
+def accept(reader: _store.Reader, hold: StoredHold) -> Applying | None:
     """Return the result of `accept_changes=True`, or `None` if the job has to stay parked."""
     call = _HeldCall(reader, hold)
     accepting, taken = call.plan_accepting()
@@ -134,7 +142,7 @@ def accept(reader: _store.Reader, hold: Hold) -> Applying | None:
     return Applying(HoldAnswer(hold.key, encode_key(taken.key)), _store.Write(rows=rows))
 
 
-def run_as_new(reader: _store.Reader, hold: Hold) -> Applying:
+def run_as_new(reader: _store.Reader, hold: StoredHold) -> Applying:
     """Return the result of `accept_changes="as-new"`."""
     call = _HeldCall(reader, hold)
     if not call.is_still_held():
@@ -146,7 +154,7 @@ def run_as_new(reader: _store.Reader, hold: Hold) -> Applying:
 class _HeldCall:
     """A call that may be held, and the groups of logged calls that apply to it in one state of the journal."""
 
-    def __init__(self, reader: _store.Reader, hold: Hold) -> None:
+    def __init__(self, reader: _store.Reader, hold: StoredHold) -> None:
         self.hold = hold
         self._reader = reader
         self._key = decode_key(hold.key)

@@ -60,7 +60,7 @@ class Round(msgspec.Struct):
     has_progressed: bool = False
 
 
-class _Part(msgspec.Struct, frozen=True):
+class _RoundPart(msgspec.Struct, frozen=True):
     """One of the writes of a round. `note` takes account of its result, and returns whether that is progress."""
 
     request: Write | Decision
@@ -107,12 +107,12 @@ class Claimer:
             return outcome
 
         now = self._app.ctx.now()
-        parts = [_Part(ending, _note_ending) for ending in endings]
+        parts = [_RoundPart(ending, _note_ending) for ending in endings]
         parts += self._claims(choices, now)
         if parts or relayed or not is_busy:
             parts += self._cursors(now)
         if relayed is not None:  # After the cursors, because a direct claim moves them further.
-            parts.append(_Part(relayed.decision, partial(_note_relayed, relayed), reports_error=False))
+            parts.append(_RoundPart(relayed.decision, partial(_note_relayed, relayed), reports_error=False))
             parts += self._direct_claim(relayed, slots - len(choices), now)
         if parts:
             results = yield Together([part.request for part in parts])
@@ -122,19 +122,21 @@ class Claimer:
 
     # The writes of a round
 
-    def _claims(self, choices: list[Choice], now: int) -> Iterator[_Part]:
+    def _claims(self, choices: list[Choice], now: int) -> Iterator[_RoundPart]:
         """Yield a write for each job, except that those with limits share one decision."""
         limited = []
         for choice in choices:
             if choice.counts and choice.write is None:
                 limited.append(choice)
             elif choice.job.row.record.parent:
-                yield _Part(Decision(partial(self._write_child, choice, now)), partial(self._note_choices, [choice]))
+                yield _RoundPart(
+                    Decision(partial(self._write_child, choice, now)), partial(self._note_choices, [choice])
+                )
             else:
-                yield _Part(choice.to_write(self._app, now), partial(self._note_choices, [choice]))
+                yield _RoundPart(choice.to_write(self._app, now), partial(self._note_choices, [choice]))
         if limited:
             decision = Decision(partial(claim_limited, self._app, limited), merges=True)
-            yield _Part(decision, partial(self._note_choices, limited))
+            yield _RoundPart(decision, partial(self._note_choices, limited))
 
     def _write_child(self, choice: Choice, now: int, reader: Reader, _: object) -> Write:
         """Act like `Choice.to_write`, but cancel the job instead if its tree is being cancelled."""
@@ -143,20 +145,20 @@ class Claimer:
             return cancellation
         return choice.to_write(self._app, now)
 
-    def _cursors(self, now: int) -> Iterator[_Part]:
+    def _cursors(self, now: int) -> Iterator[_RoundPart]:
         for name, backlog in self._queue.lanes.backlogs():
             if (position := backlog.take_cursor()) is not None:
                 write = intake.save_cursor(self._queue.handlers[name], position, now)
                 write.basis = backlog.basis
-                yield _Part(write, partial(_note_cursor, backlog))
+                yield _RoundPart(write, partial(_note_cursor, backlog))
 
-    def _direct_claim(self, relayed: RelayWrite, slots: int, now: int) -> Iterator[_Part]:
+    def _direct_claim(self, relayed: RelayWrite, slots: int, now: int) -> Iterator[_RoundPart]:
         if claim := direct_claims.plan(self._app, self._queue, relayed, slots, now):
-            yield _Part(claim.decision(), partial(self._note_direct_claim, claim, relayed))
+            yield _RoundPart(claim.decision(), partial(self._note_direct_claim, claim, relayed))
 
     # Their results
 
-    def _note_results(self, outcome: Round, parts: list[_Part], results: list[Result]) -> None:
+    def _note_results(self, outcome: Round, parts: list[_RoundPart], results: list[Result]) -> None:
         outcome.changed = [row for result in results if isinstance(result, Receipt) for row in appended(result)]
         self._queue.observe(outcome.changed)
         advanced = [part.note(outcome, result) for part, result in zip(parts, results, strict=True)]

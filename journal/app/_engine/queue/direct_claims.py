@@ -76,7 +76,7 @@ class DirectClaim:
         self._relayed = relayed
         self._basis = basis
         self._now = now
-        self._jobs: dict[bytes, _Job] = {}  # by the copy's key in `IDENTITIES`, in the order of the log
+        self._jobs: dict[bytes, _DirectJob] = {}  # by the copy's key in `IDENTITIES`, in the order of the log
         self._guards: dict[bytes, int] = {}
         self._sequences: dict[str, int] = {}  # by stream, that of the last job added
 
@@ -109,7 +109,7 @@ class DirectClaim:
         sequence = self._sequences.get(copy.stream, self._relayed.ends[copy.stream].sequence) + 1
         self._sequences[copy.stream] = sequence
         self._guards[store.STREAMS + copy.stream.encode()] = store.sequence_guard(sequence)
-        self._jobs[store.identity_key(copy.stream, copy.epoch, copy.op_id)] = _Job(handler, copy, job)
+        self._jobs[store.identity_key(copy.stream, copy.epoch, copy.op_id)] = _DirectJob(handler, copy, job)
         return True
 
     def decision(self) -> Decision:
@@ -147,7 +147,7 @@ class DirectClaim:
         return combine([conditions, *claims, *cursors.values()])
 
 
-class _Job(msgspec.Struct, frozen=True):
+class _DirectJob(msgspec.Struct, frozen=True):
     """A new job. The position of its `copy` is not known yet, and is 0 in `prepared`."""
 
     handler: HandlerSpec

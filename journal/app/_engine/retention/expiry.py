@@ -73,7 +73,7 @@ class Scope(msgspec.Struct):
     descendants_max: int | None = None
 
 
-class _Stream(msgspec.Struct, frozen=True):
+class _StreamBounds(msgspec.Struct, frozen=True):
     """A stream's epoch, its last position, and the position through which its events may be deleted."""
 
     epoch: Epoch
@@ -298,7 +298,7 @@ class Expiry:
 
     # Events
 
-    def _read_streams(self, jobs: list[JobRecord]) -> dict[str, _Stream]:
+    def _read_streams(self, jobs: list[JobRecord]) -> dict[str, _StreamBounds]:
         """Read the streams of some jobs. A cursor that is saved after this comes too late for their events."""
         reader, names = self._deletion.reader, {job.stream for job in jobs}
         if not names:
@@ -313,10 +313,12 @@ class Expiry:
             consumed = 0  # A public stream keeps its events.
             if epoch.is_private:
                 consumed = dependents.consumed_through(reader, cursors, name, epoch)
-            streams[name] = _Stream(epoch, last.position if last else 0, max(consumed, epoch.start, epoch.floor))
+            streams[name] = _StreamBounds(epoch, last.position if last else 0, max(consumed, epoch.start, epoch.floor))
         return streams
 
-    def _delete_operations(self, expired: list[JobRecord], positions: set[int], streams: dict[str, _Stream]) -> None:
+    def _delete_operations(
+        self, expired: list[JobRecord], positions: set[int], streams: dict[str, _StreamBounds]
+    ) -> None:
         """Delete the events at some positions if nothing needs them. `expired` has the markers of deleted jobs."""
         deletion = self._deletion
         deletion.read(prefixes=[JOBS + pack_u64(position) for position in positions])
@@ -342,7 +344,9 @@ class Expiry:
             ):
                 deletion.appended += markers[job.event_position]
 
-    def _delete_operation(self, row: Row[Any], jobs: list[Job], new_markers: list[JobRecord], stream: _Stream) -> bool:
+    def _delete_operation(
+        self, row: Row[Any], jobs: list[Job], new_markers: list[JobRecord], stream: _StreamBounds
+    ) -> bool:
         """Delete the event of `jobs` if it is no longer needed, and return whether it was deleted."""
         deletion, job = self._deletion, jobs[0].record
         if not isinstance(row.record, OperationRecord):  # Another worker has just deleted it.

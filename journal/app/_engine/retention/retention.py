@@ -45,7 +45,7 @@ class Periods(msgspec.Struct, frozen=True):
     forget_after: int | None = None
 
 
-class _Scan(msgspec.Struct):
+class _RetentionScan(msgspec.Struct):
     """One part of a pass.
 
     Attributes:
@@ -65,7 +65,7 @@ class Retention:
         self._ctx = ctx
         self._periods = periods
         self._new_scope = partial(Scope, ctx, handlers, callees, descendants_max=_DESCENDANTS_MAX)
-        self._scans: deque[_Scan] = deque()
+        self._scans: deque[_RetentionScan] = deque()
         self._size = BATCH_ROWS_MAX
         self._cutoff = -1
         self._full_pass_at = -math.inf
@@ -92,8 +92,8 @@ class Retention:
             self._cutoff, self._full_pass_at, self._kept_rows = -1, self._ctx.monotonic(), 0
         after, self._cutoff = self._cutoff, scope.cutoff
 
-        def scan(start: bytes, end: bytes, expire: Callable[[Expiry, list[Row[Any]]], bytes | None]) -> _Scan:
-            return _Scan(
+        def scan(start: bytes, end: bytes, expire: Callable[[Expiry, list[Row[Any]]], bytes | None]) -> _RetentionScan:
+            return _RetentionScan(
                 start,
                 lambda reader, first, size: reader.scan(first, end, size),
                 lambda deletion, rows: expire(Expiry(scope, deletion), rows),
@@ -103,14 +103,16 @@ class Retention:
             [
                 scan(*_time_range(keys.FINISH_TIMES, after, scope.cutoff), Expiry.expire_jobs),
                 scan(*_time_range(keys.DIRECT_CALLS, after, scope.cutoff), Expiry.expire_direct_calls),
-                _Scan(b"", partial(read_old_records, scope.cutoff, now), _delete_superseded),
+                _RetentionScan(b"", partial(read_old_records, scope.cutoff, now), _delete_superseded),
             ]
         )
         if is_full:
             self._scans.append(scan(keys.MARKERS, store.prefix_end(keys.MARKERS), Expiry.expire_operations))
         if forget_after is not None:
             start, end = _time_range(keys.TOMBSTONES, -1, scope.forget_cutoff)
-            self._scans.append(_Scan(start, partial(_read_tombstones, end), partial(_forget, scope.forget_cutoff)))
+            self._scans.append(
+                _RetentionScan(start, partial(_read_tombstones, end), partial(_forget, scope.forget_cutoff))
+            )
 
     def _run_batch(self) -> Steps[None]:
         scan = self._scans[0]
@@ -130,7 +132,7 @@ class Retention:
             start = None
         scan.start = start or rows[-1].key + b"\x00"
 
-    def _delete(self, scan: _Scan, rows: list[Row[Any]]) -> Steps[bytes | None]:
+    def _delete(self, scan: _RetentionScan, rows: list[Row[Any]]) -> Steps[bytes | None]:
         """Delete what some rows allow, and return the next `start` unless that follows them.
 
         If a row has changed since it was read, usually because of another worker, they are left to the next full pass.

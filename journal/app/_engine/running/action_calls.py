@@ -24,7 +24,7 @@ from journal.app._engine.running.recording import Update
 from journal.errors import JobNotFoundError
 
 
-class _Refused(BaseException):
+class _AnswerRejected(BaseException):
     """Rejects the record of a true answer, because the action has no effect."""
 
 
@@ -83,13 +83,13 @@ class RecordedAction:
         def act(reader: Reader, _: object) -> Write:
             write = decide(reader)
             if not write.answer:
-                raise _Refused
+                raise _AnswerRejected
             return write
 
         update = Update(self._call, {"answer": answers.flag(True)})
         try:
             yield from self._execution.recorder.record_all([update], extra=Decision(act))
-        except _Refused:
+        except _AnswerRejected:
             return False
         except JobNotFoundError as error:
             if error.reason != "expired":

@@ -44,7 +44,7 @@ _NOTHING_CHECKED: Final = _Checked(-1, frozenset())
 
 
 def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
-    """Return when `wait` may be over, or raise `Suspended`. Call `Replay.unblock` once it is over."""
+    """Return when `wait` may be over, or raise `Suspended`. Call `CallReplay.unblock` once it is over."""
     yield from offer_cancellation(execution, open_call)
     replay = execution.replay
     replay.block(open_call, wait)
@@ -120,7 +120,7 @@ def _suspend(execution: Execution) -> Suspended:
 
 
 def _unused_keys(execution: Execution) -> tuple[bytes, ...]:
-    """Return `Hold.unused_keys`. Until all branches are idle, one of them may still reach such a key."""
+    """Return `StoredHold.unused_keys`. Until all branches are idle, one of them may still reach such a key."""
     taken = [("effect", each.used_key) for each in execution.job.hold_answers if each.used_key != each.key]
     return tuple(call[1] for call in taken if call not in execution.uses and call not in execution.history.calls)
 

@@ -24,7 +24,7 @@ from typing import Final, Protocol
 import msgspec
 
 from journal._core.requests import Block, LetTasksRun, Sleeper, Steps
-from journal._format.records import CallKind, CallRecord, Hold, WaitReason
+from journal._format.records import CallKind, CallRecord, StoredHold, WaitReason
 from journal._store import Row
 from journal.app._engine.model.declarations import AppContext
 
@@ -58,7 +58,7 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True):
     gather: bytes | None = None
     awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
-    hold: Hold | None = None
+    hold: StoredHold | None = None
     error: str = ""
 
 
@@ -105,7 +105,7 @@ class OpenCall(Sleeper, kw_only=True):
         cleanup: The record to store if the call raises `Cancelled`, or `None` if it may not raise that.
         may_continue: Whether the thing that a blocked call waits for may have changed.
         is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
-        has_place: Whether `Replay.keep_place` has put the call in line, and it has not given way since.
+        has_place: Whether `CallReplay.keep_place` has put the call in line, and it has not given way since.
         is_cancelled: Whether the handler has cancelled the call.
         follows_cancelled: Whether `Cancelled` may have reached the calling task or thread before the call.
         timeouts: The timeouts around the call, from the outermost one.
@@ -179,7 +179,7 @@ def answer_position(row: Row[CallRecord]) -> int:
     return row.record.answer_position or row.position
 
 
-class Replay:
+class CallReplay:
     """The recorded calls that an execution has yet to reach, and its calls in progress. Threads may share it.
 
     `check` raises `Suspended` if the execution is ending. Each dictionary is in the order in which its calls started.

@@ -13,7 +13,7 @@ from journal._core.effects.calls import EffectCall
 from journal._core.effects.endings import TEMPORARY_ERRORS
 from journal._core.effects.ledger import is_open, needs_operator, read_effect, record_of
 from journal._core.effects.steps import StepCall
-from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
+from journal._core.requests import CallbackError, DeadlineError, PollDelay, Read, Steps, Suspended
 from journal._core.stored_jobs.states import supersede, sweep
 from journal._core.stored_jobs.waking import is_resend_due
 from journal._core.validation import nanoseconds
@@ -36,7 +36,7 @@ _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 
 def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
     """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`."""
-    pause = Pause(interval_seconds=POLL_SECONDS)
+    pause = PollDelay(interval_seconds=POLL_SECONDS)
     while True:
         try:
             return (yield from permit.releasing(attempt()))
@@ -184,7 +184,7 @@ class BackgroundLookup(AppCall):
 
     def confirm_start(self) -> Steps[None]:
         """Wait in place, because the intent has used up the operator's request."""
-        pause = Pause(math.inf, POLL_SECONDS)
+        pause = PollDelay(math.inf, POLL_SECONDS)
         while True:
             with contextlib.suppress(Delayed):
                 return (yield from self.permit.confirm())

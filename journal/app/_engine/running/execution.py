@@ -27,8 +27,8 @@ from journal.app._engine.changes.endings import Ending
 from journal.app._engine.limits.permits import Permit
 from journal.app._engine.model import families
 from journal.app._engine.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
-from journal.app._engine.running.branches import CallId, OpenCall, Replay, call_id
-from journal.app._engine.running.history import History
+from journal.app._engine.running.branches import CallId, CallReplay, OpenCall, call_id
+from journal.app._engine.running.history import CallHistory
 from journal.app._engine.running.matching import Matcher
 from journal.app._engine.running.ordering import OutcomeOrder
 from journal.app._engine.running.recording import JobRecorder
@@ -116,11 +116,11 @@ class Execution:
         self.in_reaction = bool(handler.on) or self.job.in_reaction
         self.family = families.family_of(self.job)
 
-        self.history = History(self.job)
+        self.history = CallHistory(self.job)
         self.recorder = JobRecorder(
             app, claim, self.history, check_claim=self.check_claim, before_write=self.stop_if_dry
         )
-        self.replay = Replay(app, self.check)
+        self.replay = CallReplay(app, self.check)
         self.matcher = Matcher(app, self.job, self.history, in_reaction=self.in_reaction)
         self.uses = Uses(app.new_lock())
         self.order = OutcomeOrder(app, self.history, self.recorder, self.replay, self.uses)

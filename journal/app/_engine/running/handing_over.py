@@ -15,14 +15,14 @@ from journal._core.stored_jobs import reading
 from journal._format.records import JobRecord
 from journal.app._engine.changes.endings import Ending
 from journal.app._engine.model.handover import Handover, Peers, is_trying_message
-from journal.app._engine.running.history import History
+from journal.app._engine.running.history import CallHistory
 
 CODE_REASONS: Final = ("code-changed", "diverged", "invalid-operation")
 """The reasons for parking that may not apply to a worker with other code."""
 
 
 def for_fields(
-    job: JobRecord, history: History, ignored: Collection[object], own_declarations: Iterable[str]
+    job: JobRecord, history: CallHistory, ignored: Collection[object], own_declarations: Iterable[str]
 ) -> Steps[Ending | None]:
     """Hand a job over if another worker declares the fields of its input that this code has `ignored`."""
     peers = yield from _read_peers(job, history)
@@ -35,13 +35,13 @@ def for_fields(
     )
 
 
-def for_message(job: JobRecord, history: History, position: int) -> Steps[Ending | None]:
+def for_message(job: JobRecord, history: CallHistory, position: int) -> Steps[Ending | None]:
     """Hand a job over if another worker has yet to try a message that this code cannot read."""
     peers = yield from _read_peers(job, history)
     return _release(job, peers.for_message(position))
 
 
-def instead_of(job: JobRecord, history: History, ending: Ending, *, is_live: bool) -> Steps[Ending | None]:
+def instead_of(job: JobRecord, history: CallHistory, ending: Ending, *, is_live: bool) -> Steps[Ending | None]:
     """Hand a job over if another worker's code may avoid an ending. `is_live` is as in `Execution`."""
     has_failed = ending.event == "park" or ending.failures is not None
     if has_failed and is_trying_message(job) and not is_live:
@@ -57,7 +57,7 @@ def instead_of(job: JobRecord, history: History, ending: Ending, *, is_live: boo
     return _release(job, peers.for_replay())
 
 
-def _read_peers(job: JobRecord, history: History) -> Steps[Peers]:
+def _read_peers(job: JobRecord, history: CallHistory) -> Steps[Peers]:
     workers = yield from Read(reading.read_workers)
     return Peers(job, workers, history.requirements())
 

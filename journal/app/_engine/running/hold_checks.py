@@ -9,7 +9,7 @@ from journal._core.effects.calls import EffectCall
 from journal._core.effects.restore import logged_calls
 from journal._core.requests import Read, Steps, Suspended
 from journal._format.job_index import Topic
-from journal._format.records import IDEMPOTENT, CallRecord, Hold, JobRecord
+from journal._format.records import IDEMPOTENT, CallRecord, JobRecord, StoredHold
 from journal.app._engine.model import job_holds
 from journal.app._engine.running.blocking import block
 from journal.app._engine.running.branches import OpenCall, Wait
@@ -54,11 +54,11 @@ def has_other_arguments(job: JobRecord, key: bytes) -> bool:
 
 def _read_hold(
     execution: Execution, call: EffectCall, record: CallRecord, *, is_lookup: bool
-) -> Steps[job_holds.Finding | None]:
+) -> Steps[job_holds.HoldFinding | None]:
     if not execution.ctx.store.is_restored:
         return None
     job = execution.job
-    hold = Hold(
+    hold = StoredHold(
         key=record.key,
         name=record.name,
         arguments=record.arguments,
@@ -69,11 +69,11 @@ def _read_hold(
         keeps_key=record.is_keyed or execution.history.record_of(record) is not None,
     )
     read = partial(job_holds.read_hold, hold=hold, uses=execution.uses, answers=job.hold_answers, is_lookup=is_lookup)
-    finding: job_holds.Finding | None = yield from Read(read)
+    finding: job_holds.HoldFinding | None = yield from Read(read)
     return finding
 
 
-def _explain(record: CallRecord, finding: job_holds.Finding) -> str:
+def _explain(record: CallRecord, finding: job_holds.HoldFinding) -> str:
     listed = ", ".join(f"{row.key} ({row.outcome})" for row in finding.first_calls)
     return (
         f"after a restore, the job is held before {describe_call(record)}, because the old logs show calls that have "

@@ -14,7 +14,7 @@ from journal.app._engine.running.execution import Execution
 from journal.app._engine.running.matching import Identity
 from journal.app._engine.running.path import check_call
 from journal.app._engine.running.recording import JobRecorder
-from journal.app._engine.running.retries import Budget
+from journal.app._engine.running.retries import RetryBudget
 
 
 class CallInJob(BaseCall[C]):
@@ -57,7 +57,7 @@ class CallInJob(BaseCall[C]):
         )
         self.execution = execution
         self.open_call = open_call
-        self.budget = Budget(execution, record, spec.retry)
+        self.budget = RetryBudget(execution, record, spec.retry)
         self._identity = identity
 
     def in_turn(self, result: Callable[[], Steps[Any]]) -> Steps[Any]:

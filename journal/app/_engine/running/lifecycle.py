@@ -8,7 +8,7 @@ from typing import Any
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError
-from journal._core.requests import Log, Pause, Read, Steps
+from journal._core.requests import Log, PollDelay, Read, Steps
 from journal._core.stored_jobs import reading
 from journal.app._engine.changes.endings import Ending
 from journal.app._engine.model import families
@@ -63,7 +63,7 @@ def _offer_ignored_fields(execution: Execution, operation: Any) -> Steps[None]:
 def finish(execution: Execution, result: bytes | None) -> Steps[Ending]:
     """Drop the remaining waits, wait for the running calls, and return how the execution has ended."""
     execution.close()
-    pause = Pause(math.inf)
+    pause = PollDelay(math.inf)
     while execution.running:
         yield pause
     ending = execution.ending(result)

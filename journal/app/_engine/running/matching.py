@@ -21,8 +21,8 @@ from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import TypeMismatchError
 from journal._format.records import AS_NEW, CallRecord, JobRecord
 from journal.app._engine.model.declarations import AppContext
-from journal.app._engine.running.branches import Replay, call_id, first_position
-from journal.app._engine.running.history import History
+from journal.app._engine.running.branches import CallReplay, call_id, first_position
+from journal.app._engine.running.history import CallHistory
 from journal.errors import Key
 
 _DIGEST_BYTES: Final = 8
@@ -61,7 +61,7 @@ class Matcher:
         displacing: By function and stored arguments, the number of calls that got such a key.
     """
 
-    def __init__(self, app: AppContext, job: JobRecord, history: History, *, in_reaction: bool) -> None:
+    def __init__(self, app: AppContext, job: JobRecord, history: CallHistory, *, in_reaction: bool) -> None:
         self.lent: dict[tuple[str, str], CallRecord] = {}
         self.excluded: dict[tuple[str, str], dict[str, Any]] = {}
         self.displaced: dict[tuple[str, bytes | None], list[CallRecord]] = defaultdict(list)
@@ -80,7 +80,7 @@ class Matcher:
         self._unmatched: dict[str, dict[bytes, CallRecord]] = defaultdict(dict)
         self._indexes: dict[str, _Index] = {}
 
-    def prepare(self, replay: Replay) -> None:
+    def prepare(self, replay: CallReplay) -> None:
         """Note the recorded calls that the handler may have relied on. Any other call can simply be made anew."""
         for row in self._history.calls.values():
             call = row.record

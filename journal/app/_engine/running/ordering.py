@@ -1,7 +1,7 @@
 """Gives the handler the outcomes of its calls in the order of the log, so that a replay can repeat that order.
 
-`Replay` has the line in which the calls wait. This module finds the rank of each call, and stores a `turn` if one use
-of a repeated call needs a position of its own.
+`CallReplay` has the line in which the calls wait. This module finds the rank of each call, and stores a `turn` if one
+use of a repeated call needs a position of its own.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from journal._format import answers
 from journal._format.records import CallRecord
 from journal._store import digest
 from journal.app._engine.model.declarations import AppContext
-from journal.app._engine.running.branches import NEW_OUTCOME, UNRECORDED, OpenCall, Replay, Turn, call_id
-from journal.app._engine.running.history import History
+from journal.app._engine.running.branches import NEW_OUTCOME, UNRECORDED, CallReplay, OpenCall, Turn, call_id
+from journal.app._engine.running.history import CallHistory
 from journal.app._engine.running.recording import JobRecorder
 from journal.app._engine.running.uses import Uses
 
@@ -30,7 +30,9 @@ class OutcomeOrder:
         last_seen: The highest position of an outcome that the handler has got.
     """
 
-    def __init__(self, app: AppContext, history: History, recorder: JobRecorder, replay: Replay, uses: Uses) -> None:
+    def __init__(
+        self, app: AppContext, history: CallHistory, recorder: JobRecorder, replay: CallReplay, uses: Uses
+    ) -> None:
         self.last_seen = 0
         self._ctx = app.ctx
         self._history = history

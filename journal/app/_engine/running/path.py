@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from journal import errors
 from journal._codec.keys import decode_key
-from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
+from journal._core.requests import Block, LetTasksRun, PollDelay, Steps, Suspended
 from journal._core.stored_jobs.states import supersede
 from journal._format.records import AS_NEW, CallRecord, Divergence
 from journal._support.redaction import are_different_secrets, error_text
@@ -365,7 +365,7 @@ def _wait_for_branches(execution: Execution, open_call: OpenCall) -> Steps[bool]
         yield LetTasksRun()
     if not execution.has_unfinished_work():
         return False
-    pause = Pause(math.inf)
+    pause = PollDelay(math.inf)
     while execution.has_unfinished_work():
         execution.check()
         yield pause

@@ -11,7 +11,7 @@ import msgspec
 
 from journal import errors
 from journal._codec.keys import decode_key
-from journal._core.requests import Log, Pause, Steps, Suspended
+from journal._core.requests import Log, PollDelay, Steps, Suspended
 from journal._core.rows import combine
 from journal._core.stored_jobs.states import appended, supersede
 from journal._format.job_index import JOBS, key_of
@@ -22,7 +22,7 @@ from journal._support.redaction import error_text, traceback_text
 from journal.app._engine.limits.permits import Delayed, Permit
 from journal.app._engine.model.declarations import AppContext
 from journal.app._engine.running.branches import CallId, OpenCall, answer_position, call_id, first_position
-from journal.app._engine.running.history import History
+from journal.app._engine.running.history import CallHistory
 from journal.app._engine.running.reuse import despite_retention
 
 _GUESSES_MAX: Final = 3
@@ -159,7 +159,7 @@ class JobRecorder(Recorder):
         self,
         app: AppContext,
         claim: Row[JobRecord],
-        history: History,
+        history: CallHistory,
         *,
         check_claim: Callable[[Row[JobRecord] | None], None],
         before_write: Callable[[], None],
@@ -260,7 +260,7 @@ class JobRecorder(Recorder):
         """Store some notes on behalf of a call. One branch at a time does so for all."""
         while unsaved := [note for note in notes if self.notes.get(call_id(note.call)) is note]:
             if self._saving.setdefault("saver", open_call) is not open_call:
-                yield Pause(math.inf)
+                yield PollDelay(math.inf)
                 continue
             try:
                 yield from self.record_all(unsaved)

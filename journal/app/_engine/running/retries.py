@@ -153,7 +153,7 @@ class AppCall(BaseCall[EffectCall], ABC):
             raise errors.EffectUncertainError(self.call.key, record_of(state))
 
 
-class Budget(msgspec.Struct, frozen=True):
+class RetryBudget(msgspec.Struct, frozen=True):
     """The retry counters of one call in a job. Methods that count something return the `CallRecord` fields to store."""
 
     execution: Execution

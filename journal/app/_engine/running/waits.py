@@ -308,7 +308,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
     topic = known.sources[0] if known and known.sources else b""
     is_still_open = is_replayed and topic and target is None
     if is_still_open and ("watch", topic[1:]) not in execution.history.calls:
-        finished = {}  # `History` has found this child unfinished, and retention keeps it.
+        finished = {}  # `CallHistory` has found this child unfinished, and retention keeps it.
     else:
         if target is None:
             (target,) = yield from find([name])

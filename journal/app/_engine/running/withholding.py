@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from journal._core.requests import Block, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import CallRecord
-from journal.app._engine.running.branches import QUIET_SECONDS, OpenCall, Rank, Replay, call_id
-from journal.app._engine.running.history import History
+from journal.app._engine.running.branches import QUIET_SECONDS, CallReplay, OpenCall, Rank, call_id
+from journal.app._engine.running.history import CallHistory
 from journal.app._engine.running.matching import Matcher
 from journal.app._engine.running.ordering import OutcomeOrder
 from journal.app._engine.running.recording import JobRecorder
@@ -30,9 +30,9 @@ from journal.app._engine.running.uses import Uses
 class CancelledCalls:
     """Takes the notes about the calls that the handler cancels or hides in one execution."""
 
-    history: History
+    history: CallHistory
     recorder: JobRecorder
-    replay: Replay
+    replay: CallReplay
     matcher: Matcher
     uses: Uses
     order: OutcomeOrder
@@ -106,14 +106,14 @@ class Withholder:
     `check` raises `Suspended` if the execution is ending.
     """
 
-    history: History
+    history: CallHistory
     recorder: JobRecorder
-    replay: Replay
+    replay: CallReplay
     monotonic: Callable[[], float]
     check: Callable[[], None]
 
     def record_of_use(self, open_call: OpenCall, call: CallRecord, first_use: CallRecord | None) -> CallRecord | None:
-        """Return the record that shows how this use of a call ended before. `first_use` is from `Replay.reach`."""
+        """Return the record that shows how this use of a call ended before. `first_use` is from `CallReplay.reach`."""
         known = self.history.record_of(call)
         was_hidden = known is not None and 0 < open_call.use <= known.hidden_uses
         if was_hidden:

@@ -17,7 +17,7 @@ from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64
 from journal.app._engine.changes import endings
 from journal.app._engine.limits.limits import check_counts
 from journal.app._engine.model.declarations import AppContext
-from journal.app._engine.running.history import History
+from journal.app._engine.running.history import CallHistory
 
 
 def fire_timers(app: AppContext) -> Steps[None]:
@@ -69,7 +69,7 @@ def _check_sources(row: Row[JobRecord], now: int) -> Steps[None]:
 def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, frozenset[int]]:
     """Return the first source of a job's `wait_all` that is not ready, and the values that the job has used."""
     sources = topics.in_checking_order(topics.read_sources(reader, job))
-    history = History(job)
+    history = CallHistory(job)
     if topics.message_names(sources):
         history.read(reader)
     for start in range(0, len(sources), PAGE_RECORDS):

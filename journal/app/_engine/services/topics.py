@@ -44,7 +44,7 @@ class TopicPoller:
     worker: int
     repeats: bool
     listed_after: int | None = None
-    walks: dict[bytes, cancelling.Walk] = field(default_factory=dict)
+    walks: dict[bytes, cancelling.CancellationWalk] = field(default_factory=dict)
     _decoded_through: dict[str, bytes] = field(default_factory=dict)
 
     def poll(self) -> Steps[None]:
@@ -58,7 +58,12 @@ class TopicPoller:
             start = prefix_end(prefix)
 
     def _check(
-        self, kind: Topic, target: bytes, prefix: bytes, first: JobRecord, walks: dict[bytes, cancelling.Walk]
+        self,
+        kind: Topic,
+        target: bytes,
+        prefix: bytes,
+        first: JobRecord,
+        walks: dict[bytes, cancelling.CancellationWalk],
     ) -> Steps[None]:
         match kind:
             case Topic.END_OF_ATTEMPT:
@@ -76,7 +81,7 @@ class TopicPoller:
                 if not may_still_happen((yield from Read(partial(read_effect, encoded_key=target)))):
                     yield from self._note_settled(prefix, kind + target)
             case Topic.DESCENDANTS:
-                walk = walks.get(target) or cancelling.Walk(self.app.ctx, first)
+                walk = walks.get(target) or cancelling.CancellationWalk(self.app.ctx, first)
                 yield from walk.advance()
                 if not walk.is_done:
                     self.walks[target] = walk

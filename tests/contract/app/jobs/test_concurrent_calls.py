@@ -10,7 +10,7 @@ import pytest
 from journal import App, EffectFailedError, NotPerformed
 from journal.app._engine.running import calls
 from journal.app._engine.running.blocking import block_delayed
-from journal.app._engine.running.branches import Replay
+from journal.app._engine.running.branches import CallReplay
 from journal.app._engine.running.recording import Recorder
 from tests.support.races import Races
 from tests.support.service import COMPLETED, Site, add_handler, status
@@ -75,7 +75,7 @@ def test_branches_that_ask_for_a_patch_get_the_same_answer(app: App, races: Race
     @app.handler
     def fulfil(order: int) -> None:
         branch = contextvars.copy_context()
-        races.before(Replay, "catch_up", lambda: answers.append(branch.run(app.patched, "survey")))
+        races.before(CallReplay, "catch_up", lambda: answers.append(branch.run(app.patched, "survey")))
         answers.append(app.patched("survey"))
 
     fulfil.submit(1, id="a")
@@ -135,7 +135,7 @@ def test_cancelled_wait_does_not_suspend_the_job(
             loop.call_soon_threadsafe(task.cancel)
             return Recorder.record(*arguments)
 
-        def cancel_when_idle(replay: Replay, turn: Any) -> bool:
+        def cancel_when_idle(replay: CallReplay, turn: Any) -> bool:
             monkeypatch.undo()
             loop.call_soon_threadsafe(task.cancel)
             replay.end(turn)  # On a remote store, the cancellation does this in another thread.
@@ -144,7 +144,7 @@ def test_cancelled_wait_does_not_suspend_the_job(
         if moment == "while it is recorded":
             monkeypatch.setattr(Recorder, "record", cancel_and_record)
         else:
-            monkeypatch.setattr(Replay, "is_idle", cancel_when_idle)
+            monkeypatch.setattr(CallReplay, "is_idle", cancel_when_idle)
         loop = asyncio.get_running_loop()
         task = asyncio.create_task(app.wait_for_async("approval"))
         await asyncio.wait([task])
