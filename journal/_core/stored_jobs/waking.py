@@ -18,32 +18,6 @@ from journal._store import Decision, Reader, Row, Write
 from journal.errors import EffectConflictError
 
 
-def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:
-    """Sort an effect's calls, newest first, because calls from before a `clear_effect` may have outdated arguments."""
-    return sorted(calls, key=lambda row: -row.position)
-
-
-def is_resendable(call: CallRecord) -> bool:
-    """Return whether all arguments of a call are stored."""
-    return bool(call.arguments) and not call.has_excluded
-
-
-def is_repeated_by_job(blocked: Iterable[Row[JobRecord]], calls: Iterable[CallRecord]) -> bool:
-    """Return whether a job will run an effect again once an operator resolves the effect as `NotPerformed`.
-
-    `blocked` has the jobs that the effect blocks, and `calls` the effect's calls. A job that already continued past the
-    old outcome (`CallRecord.seen_outcome`) replays that outcome instead, unless it is parked because the call's key
-    has changed.
-    """
-    reasons = {key_of(row.record): row.record.reason for row in blocked}
-    return any(call.job in reasons and (not call.seen_outcome or reasons[call.job] == "conflict") for call in calls)
-
-
-def is_resend_due(call: CallRecord, state: Row[StoredEffectEvent] | None) -> bool:
-    """Return whether an operator asked to resend `call` and that request is still the effect's last record, `state`."""
-    return state is not None and call.due_at is not None and 0 < call.resend == state.record.previous
-
-
 def waking_jobs(write: Write, entry: StoredEffectEvent, *, resend: bool = False) -> Decision:
     """Return a decision that applies `write` and wakes the jobs that are blocked by the effect of `entry`.
 
@@ -69,6 +43,32 @@ def _request_resend(reader: Reader, entry: StoredEffectEvent, blocked: list[Row[
             return [supersede(call, entry.at, resend=entry.previous, due_at=0, failed_lookups=0, traceback=None)]
     problem = "its arguments are not all stored; resolve it without resend, and call it from the application"
     raise EffectConflictError(decode_key(entry.key), problem)
+
+
+def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:
+    """Sort an effect's calls, newest first, because calls from before a `clear_effect` may have outdated arguments."""
+    return sorted(calls, key=lambda row: -row.position)
+
+
+def is_resendable(call: CallRecord) -> bool:
+    """Return whether all arguments of a call are stored."""
+    return bool(call.arguments) and not call.has_excluded
+
+
+def is_repeated_by_job(blocked: Iterable[Row[JobRecord]], calls: Iterable[CallRecord]) -> bool:
+    """Return whether a job will run an effect again once an operator resolves the effect as `NotPerformed`.
+
+    `blocked` has the jobs that the effect blocks, and `calls` the effect's calls. A job that already continued past the
+    old outcome (`CallRecord.seen_outcome`) replays that outcome instead, unless it is parked because the call's key
+    has changed.
+    """
+    reasons = {key_of(row.record): row.record.reason for row in blocked}
+    return any(call.job in reasons and (not call.seen_outcome or reasons[call.job] == "conflict") for call in calls)
+
+
+def is_resend_due(call: CallRecord, state: Row[StoredEffectEvent] | None) -> bool:
+    """Return whether an operator asked to resend `call` and that request is still the effect's last record, `state`."""
+    return state is not None and call.due_at is not None and 0 < call.resend == state.record.previous
 
 
 def delivery(reader: Reader, row: Row[JobRecord], message: MessageRecord, at: int) -> Write:

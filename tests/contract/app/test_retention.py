@@ -31,7 +31,7 @@ from journal._storage.postgres.reader import QueryReader
 from journal.admin import Admin
 from journal.app._engine.changes import cancelling, late_outcomes
 from journal.app._engine.queue import intake
-from journal.app._engine.retention import expiry, retention
+from journal.app._engine.retention import expiry, scans
 from journal.app._engine.running import recording
 from journal.errors import CorruptRecordError, EffectPrunedError, JobNotFoundError, JournalFullError
 from journal.testing import ManualClock
@@ -89,7 +89,7 @@ class Shop:
         session = self.app._opener.get()
         registry = session.registry
         assert registry.periods is not None
-        passes = retention.Retention(session.ctx, registry.periods, registry.handlers, registry.callees)
+        passes = scans.Retention(session.ctx, registry.periods, registry.handlers, registry.callees)
         session.run(passes.run_pass())
 
     def jobs(self) -> list[str]:
@@ -573,7 +573,7 @@ def test_large_jobs_are_deleted_in_several_writes(
 ) -> None:
     for module in (deletion, expiry):
         monkeypatch.setattr(module, "ROWS_PER_PREFIX_MAX", 3)
-    for module in (deletion, retention):
+    for module in (deletion, scans):
         monkeypatch.setattr(module, "WEIGHT_MAX", weight_max)
     shop = open_shop()
     orders = shop.handler(lambda order: [shop.mail(10 * order + number) for number in range(7)])
@@ -588,7 +588,7 @@ def test_large_jobs_are_deleted_in_several_writes(
 def test_idle_worker_rarely_reads_kept_jobs_but_deletes_new_ones(
     open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "_PAUSE_SECONDS_PER_KEPT_ROW", 1_000)
+    monkeypatch.setattr(scans, "_PAUSE_SECONDS_PER_KEPT_ROW", 1_000)
     monkeypatch.setattr("journal.app.worker.services._RETENTION_SECONDS", 0)
     examined: list[str] = []
     is_own = expiry.Expiry._is_own

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from journal._storage.lmdb.store import LmdbStore
-from journal.app._engine.retention import retention
+from journal.app._engine.retention import scans
 from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around
@@ -139,7 +139,7 @@ def test_job_killed_during_a_deployment_is_finished_by_code_that_fits(
 def expire(workspace: Workspace, day: int) -> None:
     """Delete two jobs per commit. Jobs finish on day 2, expire on day 3, and are forgotten on day 10."""
     periods: dict[str, Any] = {"retention": DAY_SECONDS, "forget_after": 8 * DAY_SECONDS}
-    with patch.object(retention, "BATCH_ROWS_MAX", 2), Shop(workspace, day=day, **periods) as shop:
+    with patch.object(scans, "BATCH_ROWS_MAX", 2), Shop(workspace, day=day, **periods) as shop:
         shop.app.recover()
 
 

@@ -16,26 +16,32 @@ from itertools import chain
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from journal import _store as store
 from journal._codec.keys import decode_key
-from journal._codec.payloads import decode_json
 from journal._core import tombstones
 from journal._core.effects import ledger
 from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal import dependents
-from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError
+from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError, erased_operation
 from journal._core.removal.pruning import slowest_cursor
 from journal._core.requests import Context
 from journal._core.rows import get_all
 from journal._core.stored_jobs import reading, states
 from journal._core.stored_jobs.needs import is_active, is_needed_by_descendants, user_keys, user_prefixes
 from journal._format import job_index as keys, records
-from journal._format.job_index import CALLERS, CALLS, JOBS, MESSAGES, PUBLISHED, callee_key, key_of, labels_key
+from journal._format.job_index import (
+    CALLERS,
+    CALLS,
+    JOBS,
+    MESSAGES,
+    PUBLISHED,
+    callee_key,
+    key_of,
+    labels_key_of,
+)
 from journal._format.records import (
-    ERASED_PREFIX,
     CallRecord,
     ExpiredId,
     ExpiredKey,
@@ -442,16 +448,3 @@ def _callers_prefix(call: CallRecord) -> bytes:
 
 def _submission_key(job: JobRecord) -> bytes:
     return keys.submission_key(job.stream, job.epoch, job.op_id)
-
-
-def erased_operation(ctx: Context, operation: OperationRecord) -> OperationRecord:
-    """Return an event with a fingerprint in place of its payload."""
-    if not operation.payload:
-        return operation
-    fingerprint = ctx.codec.fingerprint(decode_json(operation.payload))
-    return replace(operation, payload=b"", metadata=b"", fingerprint=ERASED_PREFIX + fingerprint)
-
-
-def labels_key_of(job: JobRecord) -> bytes:
-    """Return the key of the row that has a job's labels."""
-    return labels_key(job.handler, job.stream, job.epoch, job.op_id)
