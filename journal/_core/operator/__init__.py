@@ -1,6 +1,7 @@
-"""What a person decides. `journal.admin` and `Journal` offer these actions.
+"""The decisions of an operator that `Journal` offers.
 
-    resolution  resolves or clears an effect, and confirms a restore
+    resolution    resolves or clears an effect
+    confirmation  reports and confirms a restore
 
-The actions on a single job are in `journal.app._engine.changes`, because handlers take them too.
+The other actions of operators are in `journal.admin._actions`.
 """

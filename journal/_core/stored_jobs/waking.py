@@ -1,4 +1,7 @@
-"""Wakes a job in the commit that resolves its effect or delivers its message."""
+"""Wakes a job in the commit that resolves its effect or delivers its message.
+
+An effect *blocks* a job that is waiting or parked because of that effect.
+"""
 
 from __future__ import annotations
 

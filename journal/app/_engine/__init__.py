@@ -2,14 +2,18 @@
 
 Each folder imports only from those below it:
 
-    services  a worker's background duties
-    running   one execution of a handler, and its calls
-    queue     schedules, the intake of new jobs, and claims
-    changes   endings, cancellations, retries, messages and late outcomes
-    limits    concurrency and rate limits, and pauses
-    model     declarations, the state machine, and reading
+    queries    searches for jobs, audits and the causes of failures
+    retention  the deletion of finished jobs
+    services   a worker's background duties
+    running    one execution of a handler, and its calls
+    queue      schedules, the intake of new jobs, and claims
+    changes    endings, cancellations, retries, messages and late outcomes
+    limits     concurrency and rate limits, and pauses
+    model      declarations, and the facts about a job that several folders need
 
-A job's state is its last `JobRecord`. Every change is a transition of `model.states`, which appends a record and
+All of them build on `journal._core.stored_jobs`, which reads jobs and has their state machine.
+
+A job's state is its last `JobRecord`. Every change is a transition of `stored_jobs.states`, which appends a record and
 conflicts if the job has changed since it was read. `journal._format.job_index` derives these tables from the records:
 
     JOBS, JOB_STATUSES, FINISH_TIMES    every recorded job: by identity, by status, and by the time it finished
@@ -40,5 +44,5 @@ One job, from start to end:
    A job that only sleeps and has no priority skips this step: it is in `SLEEPERS`, and is claimed from there.
 7. The job is claimed again and the handler runs from the top. `running.branches` keeps it on the recorded path.
 8. The handler returns. `changes.endings` records the result, and wakes the next job of the group and any waiters.
-9. With `retention`, `removal.retention` later deletes the job and its input, and leaves a tombstone for its ID.
+9. With `retention`, `retention.scans` later deletes the job and its input, and leaves a tombstone for its ID.
 """

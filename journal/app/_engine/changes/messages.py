@@ -1,4 +1,4 @@
-"""Delivering values to a job. `waits` takes them."""
+"""Builds and checks the messages for a job. `stored_jobs.waking` delivers them, and `running.waits` takes them."""
 
 from __future__ import annotations
 

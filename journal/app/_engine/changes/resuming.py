@@ -1,7 +1,4 @@
-"""Resuming jobs: after an operator's retry, or after the resolution of an effect that blocks them.
-
-An effect *blocks* a job that is waiting or parked because of that effect.
-"""
+"""Resuming a job after an operator's retry, which may accept changes to its calls."""
 
 from __future__ import annotations
 
