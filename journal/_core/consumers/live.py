@@ -84,7 +84,7 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
                 yield from cursor.save()
                 progress = Settled(cursor.position, None, stream=cursor.stream, **self._window.take_counts())
                 yield log_line(progress, cursor.name)
-            else:  # Neither `save_cursor` nor a takeover sets the fence.
+            else:  # Unlike an operator's action, `save_cursor` or a new owner does not make the next intent fail.
                 yield from Read(cursor.check_unchanged)
         except Exception as error:  # noqa: BLE001 - raised once the running events have ended
             self._window.halt(self._window.cursor, error)
@@ -104,7 +104,7 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
         )
         if not self._ended:  # That worker has woken the previous watch.
             yield from ctx.wait(self._sleeper)
-        # If workers keep ending the watches, none of them lasts long enough for a poll to find a new event.
+        # If workers keep waking this walk, no wait lasts long enough for a poll to find a new event.
         self._must_search = not self._ended or ctx.monotonic() >= self._searched_at + _SEARCH_SECONDS
 
     def _read_on(self) -> Steps[None]:

@@ -65,7 +65,7 @@ def count_held(reader: Reader) -> int:
 def read_hold(store: Store, held: records.StoredHold) -> Hold:
     """Return a held call with the logged calls that hold it now."""
     answers = job_holds.read_answers(store, held)
-    # A family can have thousands of logged calls, so those that most likely concern the held call come first.
+    # Related jobs can have thousands of logged calls, so those that most likely concern the held call come first.
     calls = sorted(answers.calls, key=lambda call: (not call.is_own, not call.is_equal))
     others = _others_held_by_family(store, held) if answers.releases_family else []
     released = [job for job in others[:_EXAMINED_JOBS_MAX] if job_holds.is_held_only_by_family(store, job.hold)]

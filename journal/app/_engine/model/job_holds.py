@@ -71,7 +71,7 @@ class Answers(NamedTuple):
         calls: The logged calls that hold the job, oldest first. If there are none, any retry only resumes the job.
         accepting: What `accept_changes=True` does.
         taken: The call whose key that takes, if any.
-        releases_family: Whether `"as-new"` also ends the hold of the family, for the held call's function.
+        releases_family: Whether `"as-new"` also lets the job's related jobs call the same function again.
     """
 
     calls: list[HoldingCall]
@@ -179,7 +179,7 @@ class _HeldCall:
             self._equal_groups = logged_calls.equal_calls_groups([hold.family], self._key)
             if not self.is_family_released:
                 self._groups.append(self._family_group)
-            self._groups += self._equal_groups  # These hold the call even after its family has been released.
+            self._groups += self._equal_groups  # These block the call even if an operator has allowed its function.
 
     def is_held(self) -> bool:
         return any(self.holders(page=1))
@@ -218,7 +218,7 @@ class _HeldCall:
                 blockers.append(logged_calls.row_key(awaited.key))
                 if group == self._family_group:
                     blockers.append(hold_exemptions.blocker_of(group, self.hold.name))
-                    blockers.append(group)  # This never ends. Reports find the family's held jobs by it.
+                    blockers.append(group)  # This never ends. Reports use it to find related jobs that are held.
                 break
         return list(dict.fromkeys(blockers))
 
