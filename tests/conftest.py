@@ -32,7 +32,6 @@ LONGEST_FIRST = ("tests/faults/", "tests/integration/")
 ADAPTER_TESTS = (
     "tests/integration/contrib/test_django",
     "tests/integration/contrib/test_langgraph",
-    "tests/integration/contrib/test_pydantic_ai",
     "tests/integration/engines/",
 )
 """The prefixes of the tests that get the mark `adapter`. So does each test that needs a browser."""

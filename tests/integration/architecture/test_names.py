@@ -11,7 +11,6 @@ import journal.contrib.http
 import journal.contrib.langgraph
 import journal.contrib.opentelemetry
 import journal.contrib.prometheus
-import journal.contrib.pydantic_ai
 import journal.contrib.smtp
 import journal.contrib.sql
 import journal.contrib.vault
@@ -80,7 +79,6 @@ MODULES = (
     journal.contrib.sql,
     journal.contrib.vault,
     journal.contrib.langgraph,
-    journal.contrib.pydantic_ai,
     journal.ui,
     journal.contrib.prometheus,
     journal.contrib.opentelemetry,

@@ -17,13 +17,10 @@ import ormsgpack
 import pytest
 from hypothesis import HealthCheck, example, given, settings, strategies as st
 from langgraph.types import Command
-from pydantic_ai import Agent, ModelResponse, TextPart, ToolCallPart
-from pydantic_ai.models.function import FunctionModel
 
 from journal import Accepted, App, EffectUnresolvedError, Found
 from journal.contrib import http, sql
 from journal.contrib.langgraph import at_most_once
-from journal.contrib.pydantic_ai import JournalDurability
 from journal.testing import ManualClock, fast_forward
 from tests.support import django_project
 from tests.support.programs import django_6_python
@@ -33,23 +30,14 @@ RoundTrip = Callable[[Any, str], list[Any]]
 
 CALL = base64.b64encode(ormsgpack.packb(ormsgpack.Ext(0, ormsgpack.packb(("os", "mkdir", "executed"))))).decode()
 IMPORT = {"lc": 2, "type": "constructor", "id": ["planted", "Error"], "args": []}
-IMAGE = {"kind": "image-url", "url": "https://example.org/a.png", "media_type": "image/png"}
-# Pydantic AI itself decodes {"kind": "binary", ...} as an inline file, which is a documented limit.
 ENVELOPES: list[dict[str, Any]] = [
     {"__langgraph__": "msgpack", "data": CALL, "is_tuple": False},
     {"__langgraph__": "json", "data": base64.b64encode(json.dumps(IMPORT).encode()).decode(), "is_tuple": True},
     {"__langgraph__": "plain", "data": 1},
     {"__task_error__": {"exception_class_path": "planted.Error", "traceback": ""}},
     {"__task_error__": None, "value": 1},
-    {"pydantic_ai": {"kind": "approval_required"}},
-    {"kind": "tool_return", "result": IMAGE, "content_file_digests": None},
-    {"kind": "tool-return", "return_value": 1},
-    {"kind": "model_retry", "message": "again"},
-    {"kind": "uploaded-file", "file_id": "file-1", "provider_name": "openai"},
     {"$type": "planted.Error"},
-    {"payload": 1, "error": "denied"},
     IMPORT,
-    IMAGE,
 ]
 MARKERS = sorted({key for envelope in ENVELOPES for key in envelope})
 
@@ -190,41 +178,7 @@ def langgraph(app: App) -> RoundTrip:
     return round_trip
 
 
-@pytest.fixture
-def pydantic_ai(app: App, clock: ManualClock) -> RoundTrip:
-    seen: list[Any] = []
-
-    async def echo(value: Any) -> Any:
-        return value
-
-    async def lost(value: Any) -> Any:
-        raise OSError
-
-    async def model(messages: list[Any], info: Any) -> Any:
-        if len(messages) == 1:
-            arguments = {"value": json.loads(messages[0].parts[0].content)}
-            return ModelResponse([ToolCallPart("echo", arguments), ToolCallPart("lost", arguments)])
-        seen.extend(part.content for part in messages[-1].parts)
-        return ModelResponse([TextPart("done")])
-
-    durability = JournalDurability(app, reconcile={"lost": lambda ctx, value: Found(value)})
-    agent = Agent(FunctionModel(model), name="support", tools=[echo, lost], capabilities=[durability])
-
-    @app.handler
-    async def answer(prompt: str) -> str:
-        return str((await agent.run(prompt)).output)
-
-    def round_trip(value: Any, name: str) -> list[Any]:
-        seen.clear()
-        job = answer.submit(json.dumps(value), id=name)
-        fast_forward(app, clock)
-        assert job.result(0) == "done"
-        return seen
-
-    return round_trip
-
-
-@pytest.mark.parametrize("route", ["jobs", "proofs_and_keys", "helpers", "langgraph", "pydantic_ai"])
+@pytest.mark.parametrize("route", ["jobs", "proofs_and_keys", "helpers", "langgraph"])
 def test_any_json_comes_back_equal(request: pytest.FixtureRequest, route: str) -> None:
     round_trip, names = request.getfixturevalue(route), map(str, itertools.count())
 

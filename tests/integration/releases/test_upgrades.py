@@ -20,11 +20,15 @@ CHECKSUMS = {
     "v1.0.0rc4": "82564e066171a70019c22a555531bffab205f84b080b810a9620130231e7c926",
 }
 
+AGENT_FIXTURE = ("v1.0.0rc3", "agent")
+"""Its program needs the adapter for Pydantic AI, which 1.0.0rc5 removed, so its jobs cannot finish."""
+
 FIXTURES = [
     pytest.param(fixture, id=f"{release}-{fixture.name}-{store}", marks=getattr(pytest.mark, store))
     for release in CHECKSUMS
     for store in STORES
     for fixture in fixtures_of(release, store)
+    if (release, fixture.name) != AGENT_FIXTURE
 ]
 
 LOG_NAMES = ("json.log", "console.log", "key-value.log", "logfmt.log", "plain.log")
@@ -100,6 +104,17 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     assert {name: job for name, job in jobs.items() if job["status"] not in ("completed", "failed", "cancelled")} == {}
     for part, content in fixture.report().items():
         assert report[part] == content
+    run_command("store", "verify", location)
+
+
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def test_journal_of_the_removed_adapter_passes_verification(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture(*AGENT_FIXTURE, store)
+    location = new_location(fixture, tmp_path, request)
+    fixture.load(location, tmp_path)
+
     run_command("store", "verify", location)
 
 
