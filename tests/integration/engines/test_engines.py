@@ -1,4 +1,4 @@
-"""The examples of docs/guides/agents.md, with a SIGKILL right after the first mail."""
+"""The examples of docs/guides/agents.md, with a SIGKILL right after the first mail or refund."""
 
 import contextlib
 import os
@@ -17,12 +17,12 @@ from tests.support.platforms import needs_signals
 from tests.support.postgres import free_port
 from tests.support.programs import temporal
 
-pytestmark = [needs_signals, pytest.mark.parametrize("has_effect, mails", [(False, 2), (True, 1)])]
+pytestmark = [needs_signals, pytest.mark.parametrize("has_effect, deliveries", [(False, 2), (True, 1)])]
 
-FATAL_MAILER = """
+FATAL_PROVIDER = """
 import os, pathlib, signal
 
-deliver = mailer.deliver
+deliver = {provider}.deliver
 
 def deliver_and_die(key):
     receipt = deliver(key)
@@ -31,8 +31,9 @@ def deliver_and_die(key):
         os.kill(os.getpid(), signal.SIGKILL)
     return receipt
 
-mailer.deliver = deliver_and_die
+{provider}.deliver = deliver_and_die
 """
+FATAL_MAILER = FATAL_PROVIDER.format(provider="mailer")
 WITHOUT_EFFECT = "send_receipt = send_receipt.__wrapped__\n"
 CELERY_SETTINGS = """
 import pathlib
@@ -89,22 +90,36 @@ def run_until_killed_and_again(script: str) -> None:
         assert done.returncode == status, done.stderr
 
 
-def test_celery(mails: int) -> None:
+def test_pydantic_ai(has_effect: bool, deliveries: int) -> None:
+    script = Path("with_pydantic_ai.py")
+    fatal_bank = FATAL_PROVIDER.format(provider="bank")
+    source = script.read_text().replace("agent = ", f"{fatal_bank}agent = ")
+    if not has_effect:
+        source = source.replace("[refund]", "[refund.__wrapped__]")
+        source = source.replace("range(2)", "range(1)")  # Only the kill is to cause a duplicate.
+    script.write_text(source)
+
+    run_until_killed_and_again(script.name)
+
+    assert FakeProvider("bank.db").deliveries() == {"refund-0": deliveries}
+
+
+def test_celery(deliveries: int) -> None:
     Path("queue").mkdir()
     extend("with_celery.py", CELERY_SETTINGS)
     with running([sys.executable, "with_celery.py"], until=Path("done").exists):
         assert Path("killed").exists()
-    assert count_mails() == mails
+    assert count_mails() == deliveries
 
 
-def test_dbos(mails: int) -> None:
+def test_dbos(deliveries: int) -> None:
     run_until_killed_and_again("with_dbos.py")
-    assert count_mails() == mails
+    assert count_mails() == deliveries
 
 
 @pytest.mark.slow(nightly=True)
 @pytest.mark.needs("temporal")
-def test_temporal(mails: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_temporal(deliveries: int, monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
     monkeypatch.setenv("TEMPORAL_ADDRESS", f"127.0.0.1:{port}")
     script = Path("with_temporal.py")  # Temporal notices the kill only through this timeout.
@@ -118,4 +133,4 @@ def test_temporal(mails: int, monkeypatch: pytest.MonkeyPatch) -> None:
 
     with running([temporal(), "server", "start-dev", "--headless", "--port", str(port)], until=is_ready):
         run_until_killed_and_again("with_temporal.py")
-    assert count_mails() == mails
+    assert count_mails() == deliveries
