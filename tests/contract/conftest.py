@@ -22,6 +22,7 @@ from tests.support.stubs import Clock
 
 SAME_IN_BOTH_APIS = (
     # The core decides these cases. Other files pass the same methods through the async API.
+    "app/log/test_plain_class.py",
     "effects/test_keys.py",
     "effects/test_requests.py",
     "log/test_plain_class.py",
@@ -40,18 +41,19 @@ SAME_IN_BOTH_APIS = (
 
 SAME_ON_BOTH_STORES = (
     # These concern arguments, encodings and the application's functions, which a store does not see.
-    "app/test_declarations.py",
-    "app/test_mistakes.py",
-    "app/test_wrapped_functions.py",
-    "effects/test_async_reconcile.py",
-    "effects/test_reconcile.py",
-    "effects/test_requests.py",
     "app/jobs/test_asyncio_timers.py",
     "app/jobs/test_branches.py",
     "app/jobs/test_cancelled_tasks.py",
     "app/jobs/test_identity.py",
     "app/jobs/test_interleavings.py",
     "app/jobs/test_replay.py",
+    "app/log/test_plain_class.py",
+    "app/test_declarations.py",
+    "app/test_mistakes.py",
+    "app/test_wrapped_functions.py",
+    "effects/test_async_reconcile.py",
+    "effects/test_reconcile.py",
+    "effects/test_requests.py",
     "log/test_async_state.py",
     "log/test_plain_class.py",
     "log/test_upcast.py",
@@ -59,16 +61,17 @@ SAME_ON_BOTH_STORES = (
     "test_durations.py",
     "test_values.py",
     # The core or the drivers decide these. Other files make the same reads and writes on PostgreSQL.
-    "app/test_effects.py",
-    "effects/test_history_effects.py",
-    "effects/test_keys.py",
-    "effects/test_late_requests.py",
-    "effects/test_run_effect.py",
     "app/jobs/test_advice.py",
     "app/jobs/test_deployments.py",
     "app/jobs/test_failures.py",
     "app/jobs/test_schedules.py",
     "app/jobs/test_time_limits.py",
+    "app/test_effects.py",
+    "app/test_logs.py",
+    "effects/test_history_effects.py",
+    "effects/test_keys.py",
+    "effects/test_late_requests.py",
+    "effects/test_run_effect.py",
     "log/test_snapshot_internals.py",
     "log/test_state.py",
     "maintenance/test_resolve_clear.py",
@@ -80,6 +83,7 @@ SAME_ON_BOTH_STORES = (
 
 ASYNC_DIFFERS_ON_POSTGRES = (
     # The async API reads LMDB on the event loop and PostgreSQL in a thread, which matters to iterators and waits.
+    "app/log/test_tags.py",
     "effects/test_ownership.py",
     "log/test_follow.py",
     "log/test_read.py",
@@ -92,6 +96,8 @@ ASYNC_DIFFERS_ON_POSTGRES = (
 
 ASYNC_HAS_MIRROR = (
     # Between them, these append, replace, rewrite and delete every kind of row. `--mirror` adds all other tests.
+    "app/log/test_tags.py",
+    "app/maintenance/",
     "app/test_jobs.py",
     "effects/test_step.py",
     "log/test_tags.py",

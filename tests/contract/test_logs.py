@@ -458,19 +458,3 @@ def test_first_write_warns_if_structlog_is_configured_but_not_passed(
     (message,) = caplog.messages
     assert message.startswith("logs_dropped")
     assert "logger=structlog.get_logger()" in message
-
-
-@pytest.mark.lmdb
-@pytest.mark.usefixtures("default_structlog")
-@pytest.mark.parametrize("setup", ["app", "no structlog", "own logger", "info enabled", "in memory"])
-def test_only_bypassed_structlog_gets_a_warning(path: Path, caplog: pytest.LogCaptureFixture, setup: str) -> None:
-    if setup != "no structlog":
-        structlog.configure()
-    if setup == "info enabled":
-        caplog.set_level(logging.INFO)
-    logger = logging.getLogger("shop") if setup == "own logger" else None
-    app = journal.App(":memory:" if setup == "in memory" else path, logger=logger)
-    app.journal.append("orders", 1, op_id="1")
-    app.close()
-
-    assert ("logs_dropped" in caplog.text) == (setup == "app")

@@ -1,6 +1,5 @@
 """pydantic's secret wrappers are never stored."""
 
-import contextlib
 import dataclasses
 from typing import Annotated, Any, Literal
 
@@ -9,7 +8,7 @@ import pytest
 from pydantic import SecretBytes, SecretStr
 
 import journal
-from journal import App, Reducer
+from journal import Reducer
 from journal.errors import EffectConflictError, InvalidOperationError
 
 PASSWORD = "correct horse"
@@ -59,19 +58,6 @@ def test_declared_secret_is_rejected_before_anything_runs(annotation: Any, locat
         with pytest.raises(TypeError, match="clear text"):
             j.effect("sign-up", run=lambda: 1, returns=annotation)
         assert j.head() == 0
-
-
-def test_secret_argument_is_rejected_at_decoration_unless_excluded() -> None:
-    def sign_in(user: str, login: Login) -> str:
-        return user
-
-    with contextlib.closing(App(":memory:")) as app:
-        with pytest.raises(TypeError, match=r"SecretStr at \$\.password.*exclude="):
-            app.effect(sign_in)
-        effect = app.effect(once_per=lambda user: user, exclude=["login"])(sign_in)
-
-        assert effect("ann", Login(user="ann", password=SecretStr(PASSWORD))) == "ann"
-        assert PASSWORD not in repr(list(app.journal.log()))
 
 
 @pytest.mark.parametrize(

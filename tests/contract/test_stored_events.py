@@ -4,10 +4,8 @@ Existing journals contain the literal values below, so they must never change. I
 stored under the name "operation".
 """
 
-import contextlib
 import dataclasses
 from collections import deque
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -18,13 +16,10 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import App, Committed, Envelope, Reducer
+from journal import Committed, Envelope, Reducer
 from journal._codec.payloads import Codec
-from journal.admin import Admin
-from journal.testing import ManualClock
 
 EVENT = Committed("orders", sequence=1, position=3, op_id="1", actor="ann", at=9, data=5)
-ENVELOPE = Envelope(5, sequence=1, op_id="1", actor="ann", at=9)
 
 
 class Report(pydantic.BaseModel):
@@ -33,35 +28,6 @@ class Report(pydantic.BaseModel):
 
 class History(pydantic.BaseModel):
     events: deque[Committed]  # Only the model's own serializer can convert a deque.
-
-
-@pytest.fixture
-def app(tmp_path: Path) -> Iterator[App]:
-    with contextlib.closing(App(tmp_path, clock=ManualClock())) as app:
-        yield app
-
-
-def test_effects_that_get_events_keep_their_keys(app: App) -> None:
-    @app.effect(name="mail")
-    def mail(value: Committed[int]) -> None:
-        pass
-
-    @app.effect(name="archive")
-    def archive(value: Envelope[int]) -> None:
-        pass
-
-    @app.handler(name="fulfil")
-    def fulfil() -> None:
-        mail(EVENT)
-        archive(ENVELOPE)
-
-    fulfil.submit(id="1")
-    app.recover()
-
-    assert {effect.key for effect in app.journal.effects()} == {
-        ("fulfil", 1, "1", "mail", "ef03914012432d1f", 1),
-        ("fulfil", 1, "1", "archive", "c83591c6b354e018", 1),
-    }
 
 
 @pytest.mark.parametrize(
@@ -75,34 +41,6 @@ def test_effects_that_get_events_keep_their_keys(app: App) -> None:
 def test_request_with_an_event_keeps_its_fingerprint(request_value: object, fingerprint: str) -> None:
     """Another fingerprint would make a repeated effect conflict with its own record."""
     assert Codec().fingerprint(request_value).hex() == fingerprint
-
-
-def test_events_in_inputs_and_results_keep_their_stored_form(app: App) -> None:
-    @app.step
-    def load() -> Committed[int]:
-        return EVENT
-
-    @app.effect
-    def archive() -> Envelope[int]:
-        return ENVELOPE
-
-    @app.handler(name="fulfil")
-    def fulfil(submitted: Committed[int]) -> tuple[Committed[int], Envelope[int]]:
-        loaded, archived = load(), archive()
-        app.wait_for("approval")
-        assert submitted == loaded
-        return loaded, archived
-
-    job = fulfil.submit(EVENT, id="1")
-    app.recover()
-    job.deliver("approval")
-    app.recover()
-
-    assert job.result(0) == (EVENT, ENVELOPE)
-    assert Admin(app.journal).job("fulfil", "1").job.result == [
-        ["orders", 1, 3, "1", "ann", 9, 5, False, 1],
-        {"operation": 5, "sequence": 1, "op_id": "1", "actor": "ann", "at": 9},
-    ]
 
 
 class Struct(msgspec.Struct):

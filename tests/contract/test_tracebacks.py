@@ -2,14 +2,12 @@
 
 import traceback
 from collections.abc import Callable
-from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from journal import App, Journal, SequenceConflictError
-from journal.errors import IdentityConflictError, InvalidCursorError
+from journal import Journal, SequenceConflictError
+from journal.errors import InvalidCursorError
 from tests.support.stubs import unused
 
 
@@ -36,20 +34,6 @@ def test_mistake_shows_the_method_and_the_line_that_raised(
         call(j)
 
     assert len(functions(raised.value, "journal", "recovery")) == 2
-
-
-def test_conflicting_submission_has_a_short_traceback(path: Path) -> None:
-    with closing(App(path)) as app:
-
-        @app.handler
-        def pay(cents: int) -> None:
-            pass
-
-        pay.submit(1, id="order-1")
-        with pytest.raises(IdentityConflictError) as raised:
-            pay.submit(2, id="order-1")
-
-    assert len(functions(raised.value, "journal")) <= 4
 
 
 def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from journal import App, Found, Journal
-from journal.admin import Admin
+from journal import Found, Journal
 from journal.errors import CorruptRecordError, EffectPrunedError
 
 
@@ -47,26 +46,6 @@ def test_pruned_result_raises(j: Journal) -> None:
 
     with pytest.raises(EffectPrunedError):
         j.step_result("quote")
-
-
-def test_erased_result_raises() -> None:
-    app = App(":memory:")
-    quote = app.step(name="quote")(lambda: 1)
-
-    @app.handler
-    def fulfil(order: int) -> None:
-        quote()
-
-    fulfil.submit(7, id="7")
-    app.recover()
-    (key,) = [entry.fields["key"] for entry in app.journal.log() if entry.kind == "durability/step"]
-    assert app.journal.step_result(key) == Found(1)
-
-    Admin(app.journal).erase("fulfil", "7", actor="ann", reason="requested")
-
-    with pytest.raises(EffectPrunedError):
-        app.journal.step_result(key)
-    app.close()
 
 
 @pytest.mark.lmdb

@@ -1,6 +1,5 @@
 """A reducer for each kind of stream."""
 
-import contextlib
 from collections.abc import Callable
 from typing import Any
 from uuid import UUID
@@ -9,9 +8,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from journal import App, Committed, Journal, Reducer, Transaction
+from journal import Journal, Reducer, Transaction
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError
-from journal.testing import ManualClock
 
 Open = Callable[..., Journal]
 
@@ -82,31 +80,6 @@ def test_stream_without_a_reducer_accepts_only_repeats_if_reducers_supply_the_ty
     j = open_journal(state=TOTALS)
     MISTYPED[call](j)
     assert j.sequence("totl:1") == 1
-
-
-def test_jobs_need_no_reducer(path: Any) -> None:
-    clock = ManualClock()
-    done: list[str] = []
-    with contextlib.closing(App(path, state=TOTALS, clock=clock)) as app:
-
-        @app.handler
-        def note(text: str) -> None:
-            done.append(text)
-
-        @app.reaction(Paid)
-        def thank(event: Committed[Paid]) -> None:
-            note.submit("child", id="child")
-
-        @app.schedule("* * * * *")
-        def tidy() -> None:
-            done.append("tick")
-
-        app.journal.append_across([("total:1", "1", Paid(5)), (note, "1", "submitted")])
-        app.recover()
-        clock.advance(60)
-        app.recover()
-
-    assert set(done) == {"submitted", "child", "tick"}
 
 
 def test_hooks_receive_the_state_of_the_stream(open_journal: Open) -> None:
@@ -181,11 +154,3 @@ def test_snapshot_of_a_shorter_prefix_does_not_allow_compaction(open_journal: Op
 
     with pytest.raises(InvalidCompactionError, match="prefix 'total:'"):
         open_journal(state=other).compact("total:1", 1)
-
-
-def test_app_takes_several_reducers() -> None:
-    app = App(":memory:", state=[TOTALS, NAMES])
-    app.journal.append(NAMES.stream("1"), Named("Ann"), op_id="1")
-
-    assert app.journal.load(NAMES.stream("1")).state == "Ann"
-    app.close()

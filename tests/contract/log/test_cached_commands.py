@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import App, Journal, Reducer, Refused, SequenceConflictError, Transaction
+from journal import Journal, Reducer, Refused, SequenceConflictError, Transaction
 from journal.admin import Admin
 from journal.errors import InvalidOperationError, OperationRefusedError, StateErasedError
 from tests.support.mailer import BY
@@ -146,19 +146,6 @@ def test_erased_state_is_not_used(open_bank: Open, other: Journal, cents: int, s
             bank.execute(withdraw, cents, stream, key=key)
         with pytest.raises(StateErasedError):
             bank.append("ann", 1, op_id=key)
-
-
-def test_stream_that_has_become_private_cannot_be_loaded(postgres_url: str, other: Journal) -> None:
-    other.load("ann")
-    with contextlib.closing(App(postgres_url)) as app:
-        app.handler(name="ann")(lambda: None)
-        app.recover()
-
-    for key in "12":  # The second time, the handle knows that the stream is private.
-        with pytest.raises(ValueError, match="private"):
-            other.execute(withdraw, 0, None, key=key)
-        with pytest.raises(ValueError, match="private"):
-            other.append("ann", 1, op_id=key)
 
 
 @pytest.mark.parametrize("stream", ["ann", "bob"])

@@ -1,79 +1,21 @@
 """An enqueued event keeps its own JSON, which another release may have written. All readers must agree about it."""
 
-import contextlib
-import dataclasses
 import enum
 import threading
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal
-from uuid import UUID, uuid4
+from uuid import UUID
 
-import msgspec
 import pydantic
 import pytest
 
-import journal
-from journal import App, Committed, Journal
-from journal._store import OUTBOX, Pending, Write, pack_u64
+from journal import Journal
+from tests.contract.log.enqueuing import enqueue
 from tests.support.models import CONSTANT_FACTORIES, LIBRARIES, dataclass, factory, struct
-from tests.support.outbox import stored_entry
-from tests.support.postgres import connect
 
 Open = Callable[..., Journal]
-
-
-def enqueue(path: Any, *events: Any) -> None:
-    """Enqueue plain JSON. A local journal has entries only if it was restored from one on PostgreSQL."""
-    with journal.open(path) as j:
-        for number, event in enumerate(events, 1):
-            if isinstance(path, str):
-                with connect(path) as connection:
-                    j.enqueue(connection, "order-1", event, op_id=str(number))
-            else:
-                entry = stored_entry(stream="order-1", op_id=str(number), payload=msgspec.json.encode(event))
-                j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(number), entry)]))])
-
-
-class StructRefund(msgspec.Struct):
-    id: UUID = msgspec.field(default_factory=uuid4)
-
-
-@dataclasses.dataclass
-class DataclassRefund:
-    id: UUID = dataclasses.field(default_factory=uuid4)
-
-
-class PydanticRefund(pydantic.BaseModel):
-    id: UUID = pydantic.Field(default_factory=uuid4)
-
-
-@pytest.mark.parametrize("refund_type", [StructRefund, DataclassRefund, PydanticRefund])
-def test_event_that_omits_a_random_default_is_refused(path: Any, refund_type: Any) -> None:
-    given_id = uuid4()
-    enqueue(path, {}, {"id": str(given_id)})
-    paid = []
-    with contextlib.closing(App(path, events=refund_type)) as app:
-
-        @app.effect(once_per=lambda refund: refund.hex)
-        def pay(refund: UUID) -> None:
-            paid.append(refund)
-
-        @app.reaction(refund_type, name="settle", start="beginning")
-        def settle(event: Committed) -> None:
-            pay(event.data.id)
-
-        @app.reaction(refund_type, name="close_order", start="beginning")
-        def close_order(event: Committed) -> None:
-            pay(event.data.id)
-
-        app.recover()
-
-        assert paid == [given_id]
-        (refused,) = app.journal.outbox()
-        assert "$.id" in str(refused.reason)
-        assert "validate_default" not in str(refused.reason)
 
 
 @pytest.mark.parametrize("model", LIBRARIES)

@@ -1,16 +1,14 @@
 """After an erasure, no call returns the data, and no retry stores it again."""
 
-import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 import journal
-from journal import AlreadyCommitted, App, IdentityConflictError, Journal, StateErasedError
+from journal import AlreadyCommitted, IdentityConflictError, Journal, StateErasedError
 from journal._core.removal import compaction
 from journal.admin import Admin
-from journal.errors import InvalidCompactionError, JobNotFoundError
 from tests.support.mailer import BY
 from tests.support.postgres import connect
 from tests.support.races import Races
@@ -89,22 +87,6 @@ def test_retry_before_the_next_reset_is_a_repeat(j: Journal) -> None:
         assert isinstance(j.append("ann", ADDRESS, op_id="signup"), AlreadyCommitted)
 
 
-def test_erased_job_is_refused_after_a_reset(path: Path) -> None:
-    with contextlib.closing(App(path)) as app:
-
-        @app.handler
-        def welcome(address: str) -> None: ...
-
-        welcome.submit_all([("ann", ADDRESS), ("bob", "kept")])
-        app.recover()
-        Admin(app.journal).erase("welcome", "ann", **BY)
-        app.journal.reset(welcome.stream)
-
-        with pytest.raises(IdentityConflictError):
-            welcome.submit(ADDRESS, id="ann")
-        assert welcome.submit("other", id="bob").info().status == "pending"
-
-
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> None:
@@ -143,39 +125,6 @@ def test_id_that_is_erased_during_a_compaction_stays_refused(j: Journal, races: 
 
     with pytest.raises(IdentityConflictError, match="erased"):
         j.append("ann", ADDRESS, op_id="signup")
-
-
-def test_erasing_a_job_does_not_undo_a_concurrent_reset(path: Path, races: Races) -> None:
-    with contextlib.closing(App(path)) as app:
-
-        @app.handler
-        def welcome(address: str) -> None: ...
-
-        welcome.submit(ADDRESS, id="ann")
-        app.recover()
-        races.before_commit(app.journal, lambda: app.journal.reset("welcome"))
-
-        with pytest.raises(JobNotFoundError):  # An ID names a job of the current epoch.
-            Admin(app.journal).erase("welcome", "ann", **BY)
-
-        assert app.journal.append("welcome", "hello", op_id="bob").epoch == 2
-
-
-@pytest.mark.slow
-@pytest.mark.postgres
-def test_job_is_not_erased_while_a_copy_of_its_input_waits_in_the_outbox(empty_postgres_journal: str) -> None:
-    with contextlib.closing(App(empty_postgres_journal)) as app:
-
-        @app.handler
-        def welcome(address: str) -> None: ...
-
-        welcome.submit(ADDRESS, id="ann")
-        app.recover()
-        with connect(empty_postgres_journal) as connection:
-            app.journal.enqueue(connection, "welcome", ADDRESS, op_id="ann")
-
-        with pytest.raises(InvalidCompactionError, match="waits in the outbox"):
-            Admin(app.journal).erase("welcome", "ann", **BY)
 
 
 @pytest.mark.slow

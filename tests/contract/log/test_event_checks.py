@@ -1,9 +1,7 @@
-"""`verify(deep=True)` and `App.check` find the stored events whose meaning has changed."""
+"""`verify(deep=True)` finds the stored events whose meaning has changed."""
 
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass, field, make_dataclass
-from pathlib import Path
 from typing import Annotated, Any, TypedDict
 from uuid import UUID, uuid4
 
@@ -11,7 +9,7 @@ import msgspec
 import pydantic
 import pytest
 
-from journal import App, Journal
+from journal import Journal
 from journal.values import Finding
 
 Open = Callable[..., Journal]
@@ -124,24 +122,3 @@ def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None
         kept = j.append("compacted", "invalid", op_id="2")
 
     assert [finding.position for finding in open_journal(events=Paid).verify(deep=True)] == [kept.position]
-
-
-def test_check_reads_the_events_but_not_as_jobs(path: Path) -> None:
-    def release(operation: Any) -> tuple[App, Any]:
-        app = App(path, events=operation)
-
-        @app.handler
-        def welcome(name: str) -> None:
-            pass
-
-        return app, welcome
-
-    old, welcome = release(Paid)
-    with closing(old):
-        welcome.submit("Ann", id="1")
-        old.journal.append("ann", Paid(5), op_id="1")
-        assert list(old.check()) == []
-
-    new, _ = release(make_dataclass("Paid", [("amount", int, 0)]))
-    assert [finding.kind for finding in new.check()] == ["misread", "dropped"]
-    assert [finding.kind for finding in new.check(events=False)] == ["misread"]

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable
-from contextlib import closing
 from datetime import date, datetime
 from functools import partial
 from pathlib import Path
@@ -13,7 +12,7 @@ import pydantic
 import pytest
 
 import journal
-from tests.support.models import CONSTANT_FACTORIES, LIBRARIES, dataclass, factory, pydantic_model, struct
+from tests.support.models import CONSTANT_FACTORIES, LIBRARIES, factory, pydantic_model, struct
 
 Open = Callable[..., journal.Journal]
 DAY = date(2026, 1, 2)
@@ -110,25 +109,6 @@ def test_overruled_refusal_stops_no_later_release_but_is_a_finding(open_journal:
 
     assert finding.kind == "unstable"
     assert "lacks Sold.on" in finding.problem
-
-
-def test_input_of_a_waiting_job_may_not_gain_a_generated_default(path: Any) -> None:
-    def declare(app: journal.App, input_type: Any) -> Any:
-        def bill(sale: Any) -> None:
-            pass
-
-        bill.__annotations__["sale"] = input_type
-        return app.handler(name="bill")(bill)
-
-    old = dataclass("Sold")
-    with closing(journal.App(path)) as app:
-        declare(app, old).submit(old(), id="1")
-
-    with closing(journal.App(path)) as app:
-        declare(app, dataclass("Sold", on=(date, factory(dataclass, date.today))))
-        assert "misread" in [finding.kind for finding in app.check()]
-        with refused():
-            app.recover()
 
 
 @pytest.mark.parametrize("model", LIBRARIES)

@@ -1,6 +1,5 @@
 """The metadata of events."""
 
-import contextlib
 import dataclasses
 import logging
 from collections.abc import Callable
@@ -13,7 +12,6 @@ import journal
 from journal import AlreadyCommitted, Committed, IdentityConflictError, Intent, Journal
 from journal._runtime.locations import move
 from journal.admin import Admin
-from journal.testing import ManualClock
 from tests.support.stubs import RecordingLogger
 
 IDS = {"correlation_id": "request-7", "traceparent": "00-ab-cd-01"}
@@ -85,27 +83,6 @@ def test_removal_drops_metadata_and_still_recognizes_a_repeat(
         assert list(j.verify()) == []
         j.backup(tmp_path / "backup")
     assert b"example.org" not in (tmp_path / "backup" / "data.mdb").read_bytes()
-
-
-def test_repeat_is_recognized_after_retention(path: Path) -> None:
-    clock = ManualClock()
-    with contextlib.closing(journal.App(path, clock=clock, retention=60)) as app:
-        app.handler(name="ship")(lambda order: None)
-        orders = [("1", 1), ("2", 2)]
-        app.journal.append_all("ship", orders, metadata=METADATA)
-        assert app.recover().completed == 2
-        clock.advance(86_400)
-        app.recover()
-
-        assert [type(each) for each in app.journal.append_all("ship", orders)] == [AlreadyCommitted] * 2
-        assert list(app.journal.verify()) == []
-
-
-def test_private_stream_stores_no_metadata(path: Path) -> None:
-    with contextlib.closing(journal.App(path)) as app:
-        ship: Any = app.handler(name="ship")(lambda order: None)
-        app.journal.append_across([("orders", "1", 1), (ship, "1", 1)], metadata=METADATA)
-        assert (stored(app.journal, "orders"), stored(app.journal, "ship")) == ([METADATA], [{}])
 
 
 @pytest.mark.slow

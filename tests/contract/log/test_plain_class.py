@@ -1,42 +1,21 @@
 """Events that were stored without a name, while their class was the only type, keep that class in a union."""
 
-import asyncio
-import re
-import sys
 from collections.abc import Callable
-from contextlib import closing
 from datetime import date
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, Literal
 
 import pytest
 
 import journal
 from journal.errors import CorruptRecordError
-from tests.support.cli import run
+from tests.contract.log.plain_events import NOTE, Deposited, Noted, Withdrawn, printed_upcast, store
 from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct
 
 Open = Callable[..., journal.Journal]
 MODELS = [struct, dataclass, pydantic_model]
-NOTE = (str, "")
-
-Deposited = dataclass("Deposited", cents=int)
-Noted = dataclass("Deposited", cents=int, note=NOTE)
-Withdrawn = dataclass("Withdrawn", cents=int)
 AS_DEPOSIT = {None: lambda old: Noted(**old)}
-
-
-def store(open_journal: Open, *events: Any) -> None:
-    """Store events in a release that declares only their class."""
-    with open_journal(events=type(events[0])) as j:
-        j.append_all(f"account-{j.head()}", [(str(number), event) for number, event in enumerate(events)])
-
-
-def printed_upcast(message: object) -> Any:
-    (code,) = re.findall(r"add upcast=(\{.*? old\})", str(message))
-    return eval(code)
 
 
 def refusal(open_journal: Open, outcome: str, **options: Any) -> TypeError:
@@ -261,35 +240,6 @@ def test_damaged_event_ends_the_search_but_not_the_other_checks(tmp_path: Path) 
         journal.open(tmp_path, events=dataclass("Deposited", cents=int, memo=NOTE) | Withdrawn)
     with journal.open(tmp_path, events=Noted | Withdrawn) as j, pytest.raises(CorruptRecordError):
         list(j.read())
-
-
-@pytest.mark.slow
-def test_app_and_check_refuse_a_misreading(
-    new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    location = new_journal_location()
-    store(partial(journal.open, location), Deposited(cents=5))
-    monkeypatch.setattr(sys, "path", sys.path.copy())
-
-    def check(**options: Any) -> Any:
-        with closing(journal.App(location, events=Noted | Withdrawn, **options)) as app:
-            monkeypatch.setitem(sys.modules, "accounts", SimpleNamespace(app=app))
-            return run("check", "accounts:app")
-
-    with closing(journal.App(location, events=Noted | Withdrawn)) as app:
-        assert [finding.kind for finding in app.check(events=False)] == ["misread"]
-        with pytest.raises(TypeError, match="read as Withdrawn"):
-            app.recover()
-        with pytest.raises(TypeError, match="read as Withdrawn"):
-            asyncio.run(app.recover_async())
-    failed = check()
-    assert failed.exit_code == 1
-
-    upcast = printed_upcast(failed.stdout)
-    assert check(upcast=upcast).exit_code == 0
-    with closing(journal.App(location, events=Noted | Withdrawn, upcast=upcast)) as app:
-        app.recover()
-        assert [each.data for each in app.journal.read()] == [Noted(cents=5)]
 
 
 # The class that the old deposits should have, and the type that is added.

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 
-from journal import App, Envelope, Journal, Reducer
+from journal import Envelope, Journal, Reducer
 from journal.errors import InvalidOperationError
 
 Open = Callable[..., Journal]
@@ -181,17 +181,6 @@ def test_state_without_copies_may_have_unset_fields(open_journal: Open) -> None:
 
     assert j.load("s").state == Profile("Ann")
     assert list(j.verify(deep=True)) == []
-
-
-def test_check_applies_the_events_of_a_stream_without_a_snapshot(open_journal: Open, path: Any) -> None:
-    store_unchecked(open_journal, 1, "format")
-    app = App(path, state=Reducer(float, last_number, float | str, copy=False))
-    try:
-        (finding,) = app.check()
-    finally:
-        app.close()
-
-    assert "would read back as 'float'" in finding.problem
 
 
 def test_deep_verify_reports_content_that_an_unchecked_copy_loses(open_journal: Open) -> None:

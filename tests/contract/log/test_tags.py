@@ -11,9 +11,10 @@ import msgspec
 import pytest
 
 import journal
-from journal import App, Journal, Reducer, Refused, SequenceConflictError, Tag, Transaction
+from journal import Journal, Reducer, Refused, SequenceConflictError, Tag, Transaction
 from journal._core.log.tags import building, marks, reading
 from journal.errors import InvalidCursorError, InvalidOperationError
+from tests.contract.log.posts import Event, Interruption, Pinned, Posted, Viewed, by_topic, positions, times_behind
 from tests.support.postgres import connect, sql
 from tests.support.races import Races
 from tests.support.threads import BackgroundCall
@@ -21,38 +22,16 @@ from tests.support.threads import BackgroundCall
 Open = Callable[..., Journal]
 
 
-class Posted(msgspec.Struct, tag="posted"):
-    topics: list[str]
-
-
-class Pinned(msgspec.Struct, tag="pinned"):
-    topics: list[str]
-
-
-class Viewed(msgspec.Struct, tag="viewed"):
-    topics: list[str]
-
-
 class Shipped(msgspec.Struct, tag="shipped"):
     pass
 
 
-Event = Posted | Pinned | Viewed
-by_topic = Tag("topic", Posted | Pinned, lambda event: event.topics)
 posts_by_topic = Tag("topic", Posted, lambda event: event.topics)
 constant = Tag("all", Posted, lambda _: "")
 
 
 def post(j: Journal, *topics: str, stream: str = "posts", kind: Any = Posted) -> int:
     return j.append(stream, kind(list(topics)), op_id=uuid.uuid4()).position
-
-
-def positions(j: Journal, topic: str, tag: Tag[Any] = by_topic) -> list[int]:
-    return [each.position for each in j.read(tag(topic))]
-
-
-def times_behind(j: Journal) -> int:
-    return sum(entry.kind == "tags" and entry.fields["state"] == "behind" for entry in j.log())
 
 
 def add_post(tx: Transaction, topic: str) -> None:
@@ -178,20 +157,6 @@ class TestAppends:
         found = [each.op_id for each in j.read(by_topic("a"))]
         assert found == ["append", "replica", "all", "across", "import", "command#2"]
         assert times_behind(j) == 0
-
-    def test_jobs_tag_their_events_but_not_their_inputs(self, path: Any) -> None:
-        with contextlib.closing(App(path, events=Event, tags=[by_topic])) as app:
-
-            @app.handler
-            def publish(event: Posted) -> None:
-                app.journal.append("posts", event, op_id="published")
-
-            assert positions(app.journal, "a") == []
-            publish.submit(Posted(["a"]), id="1")
-            app.recover()
-
-            assert [each.stream for each in app.journal.read(by_topic("a"))] == ["posts"]
-            assert times_behind(app.journal) == 0
 
 
 @pytest.mark.usefixtures("small_pages")
@@ -357,19 +322,6 @@ class TestBuilds:
             is_building = False
             assert len(stored) == 16
             assert positions(j, "a", tag) == stored
-
-
-class Interruption:
-    """Runs an action in another thread, after the first read of a command's first run."""
-
-    def __init__(self) -> None:
-        self.action: Callable[[], object] = lambda: None
-        self.runs = 0
-
-    def __call__(self) -> None:
-        self.runs += 1
-        if self.runs == 1:
-            BackgroundCall(self.action).result()
 
 
 interruption = Interruption()

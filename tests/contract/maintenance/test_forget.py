@@ -12,26 +12,23 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App, Committed, Intent, Journal, NotPerformed
+from journal import Committed, Intent, Journal, NotPerformed
 from journal._core.removal import compaction
 from journal._core.removal.deletion import Deletion
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, JournalError, JournalFullError, JournalUsageError
 from journal.values import ForgottenEvents
 from tests.contract.conftest import FACADES, Facade
+from tests.contract.maintenance.forgetting import DAY, LONGER, PERIOD, catch_up, forget, why_kept
 from tests.support.incident import report_success_late
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, sum_reducer
 from tests.support.mailer import BY
 from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall
-from tests.support.usernames import SERVICE, Registered, register, store
+from tests.support.usernames import SERVICE, register
 
 Open = Callable[..., Journal]
-
-DAY = 86_400 * 10**9
-PERIOD = timedelta(days=2)
-LONGER = 3 * DAY
 
 both_apis = pytest.mark.parametrize("facade", FACADES, indirect=True)
 
@@ -55,24 +52,6 @@ def send(j: Journal, answer: Any = "sent", *, name: str | int = "mailer", key: A
         j.recover(name, intents=intents, start="beginning" if name else None, **options)
 
 
-def catch_up(j: Journal) -> None:
-    j.save_cursor("reader", j.head())
-
-
-def forget(j: Journal, prefix: str = "mail/", **options: Any) -> ForgottenEvents:
-    result = j.forget_events(prefix, older_than=PERIOD, **options)
-    assert list(j.verify()) == []
-    return result
-
-
-def why_kept(j: Journal, prefix: str = "mail/", **options: Any) -> str:
-    """Check that nothing is deleted, and return the only reason."""
-    result = forget(j, prefix, **options)
-    assert result.events == 0
-    (reason,) = result.kept
-    return reason
-
-
 @pytest.fixture
 def facade(request: pytest.FixtureRequest) -> Iterator[Facade]:
     """Use the sync API, which `Admin` needs, unless a test is marked with `both_apis`."""
@@ -87,12 +66,6 @@ def old(j: Journal, clock: Clock) -> Committed:
     send(j)
     clock.advance(LONGER)
     return event
-
-
-@pytest.fixture
-def app(path: Any, clock: Clock) -> Iterator[App]:
-    with contextlib.closing(App(path, clock=clock, **SERVICE | {"tags": []})) as opened:
-        yield opened
 
 
 # What is deleted
@@ -143,15 +116,6 @@ def test_event_with_many_steps_loses_them_all(j: Journal, clock: Clock, monkeypa
 
     assert forget(j).events == 1
     assert j.step(event.effect_key("draw-2"), lambda: "new") == "new"
-
-
-def test_jobs_are_left_alone(app: App, clock: Clock) -> None:
-    app.handler(name="work")(lambda: None).submit(id="1")
-    app.recover()
-    catch_up(app.journal)
-    clock.advance(LONGER)
-
-    assert forget(app.journal, "") == ForgottenEvents(0, {})
 
 
 @pytest.mark.lmdb
@@ -266,31 +230,6 @@ def test_unconfirmed_restore_keeps_events(j: Journal, open_journal: Open, clock:
 
     copy.confirm_restored(without_logs=True)
     assert forget(copy).events == 1
-
-
-def test_job_of_a_reaction_keeps_its_event(app: App, clock: Clock) -> None:
-    app.reaction(Registered, name="greet", start="beginning")(lambda event: None)
-    app.journal.append("mail/a", Registered("ann"), op_id="1")
-    app.recover()
-    clock.advance(LONGER)
-
-    assert "reaction 'greet'" in why_kept(app.journal)
-
-
-def test_unfinished_job_keeps_the_event_of_its_command(app: App, clock: Clock) -> None:
-    @app.handler
-    def work() -> None:
-        app.journal.execute(store, "mail/a", Registered("ann"))
-        app.sleep("rest", 60)
-
-    work.submit(id="7")
-    app.recover()
-    catch_up(app.journal)
-    clock.advance(LONGER)
-    assert "job '7'" in why_kept(app.journal)
-
-    app.recover()
-    assert forget(app.journal).events == 1
 
 
 @pytest.mark.parametrize("waits", ["unread", "skipped", "without a name"])
@@ -411,24 +350,6 @@ def test_duplicate_keeps_its_event_until_it_is_acknowledged(j: Journal, clock: C
 
     Admin(j).acknowledge(key, **BY)
     assert forget(j).events == 1
-
-
-def test_effect_that_a_job_has_called_keeps_its_event(app: App, clock: Clock) -> None:
-    key = app.journal.append("mail/a", Registered("ann"), op_id="1").effect_key("send")
-
-    @app.effect(key=lambda: key, idempotent="forever")
-    def greet() -> None: ...
-
-    @app.handler
-    def work() -> None:
-        greet()
-
-    work.submit(id="1")
-    app.recover()
-    catch_up(app.journal)
-    clock.advance(LONGER)
-
-    assert "was called by a job" in why_kept(app.journal)
 
 
 # Reports
