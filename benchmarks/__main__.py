@@ -20,9 +20,9 @@ from benchmarks.measure import Options, hide_creation_warnings
 SUITES = {
     "local": "local",
     "kill": "kill.suite",
-    "unit": "unit.suite",
+    "unit": "app.unit.suite",
     "events": "events.suite",
-    "jobs": "jobs.suite",
+    "jobs": "app.jobs.suite",
     "order": "order",
     "tail": "tail",
     "recover": "recover.suite",
@@ -30,10 +30,10 @@ SUITES = {
     "mirror": "mirror",
     "lock": "lock",
     "standby": "standby.suite",
-    "flow": "jobs.flow",
-    "service": "service",
-    "backlog": "jobs.backlog",
-    "retention": "jobs.retention",
+    "flow": "app.jobs.flow",
+    "service": "app.service",
+    "backlog": "app.jobs.backlog",
+    "retention": "app.jobs.retention",
 }
 """The module of each suite."""
 DEFAULT_SUITE = "local"

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks import measure, servers
+from benchmarks.app.jobs.fleet import Load, fleet, new_location
 from benchmarks.events.stores import JournalStore
 from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, catch_up, reactions, take
-from benchmarks.jobs.fleet import Load, fleet, new_location
 from tests.support.postgres import Cluster, connect
 
 EVENTS = [(1, 1, 300), (8, 1, 800), (64, 1, 2_000), (1, 10, 2_000), (1, 100, 5_000)]

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks import measure, servers
-from benchmarks.jobs.fleet import CHECKOUT, new_location
+from benchmarks.app.jobs.fleet import CHECKOUT, new_location
+from benchmarks.app.unit.load import prepare_process
 from benchmarks.standby import clients
-from benchmarks.unit.load import prepare_process
 from tests.support.postgres import Cluster
 
 WRITERS = 16

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.jobs import counts
+from benchmarks.app.jobs import counts
 
 
 @pytest.mark.parametrize("measure", counts.MEASURES)

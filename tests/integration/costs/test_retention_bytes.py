@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.jobs.retention import Service
+from benchmarks.app.jobs.retention import Service
 from tests.support.postgres import sql
 
 BYTES_PER_JOB_MAX = {"LMDB": 250, "PostgreSQL": 500}

@@ -6,7 +6,7 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.unit import load, with_journal
+from benchmarks.app.unit import load, with_journal
 
 _WARM_UP_UNITS = 10
 

@@ -19,8 +19,8 @@ import psutil
 from msgspec.structs import replace
 
 from benchmarks import measure, servers
-from benchmarks.jobs.fleet import server_cpu_seconds
-from benchmarks.jobs.suite import SLEEP_SECONDS, THREADS, Service
+from benchmarks.app.jobs.fleet import server_cpu_seconds
+from benchmarks.app.jobs.suite import SLEEP_SECONDS, THREADS, Service
 from journal._core.stored_jobs.reading import JobName, find_job, handler_cursor_key, read_calls
 from journal._format.job_index import key_of
 from journal._format.records import CursorRow, JobRecord, LabelRecord

@@ -1,4 +1,4 @@
-"""A worker process of one job system, which `benchmarks.jobs.fleet` drives through its standard input.
+"""A worker process of one job system, which `benchmarks.app.jobs.fleet` drives through its standard input.
 
 It imports nothing else from `benchmarks`, and only names that the baseline has too, so that it can run that version.
 To add a system, write a class with the methods of `Journal`, and list it in `SYSTEMS`.

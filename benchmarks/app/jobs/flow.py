@@ -13,7 +13,7 @@ from statistics import median
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.jobs.fleet import Places, new_location, run_on_both_stores
+from benchmarks.app.jobs.fleet import Places, new_location, run_on_both_stores
 from journal import App
 from journal._format.job_index import LIMITS, SATURATED, TIMERS, WAITERS
 from journal._format.tables import SLOTS

@@ -15,9 +15,9 @@ from statistics import median
 from typing import Any
 
 from benchmarks import measure, servers
-from benchmarks.jobs import counts
-from benchmarks.jobs.fleet import Fleet, Load, Saturation, fleet
-from benchmarks.jobs.worker import CALL_SECONDS, FULL_LIMIT
+from benchmarks.app.jobs import counts
+from benchmarks.app.jobs.fleet import Fleet, Load, Saturation, fleet
+from benchmarks.app.jobs.worker import CALL_SECONDS, FULL_LIMIT
 from journal import App
 from tests.support.postgres import Cluster, with_schema
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from benchmarks.unit import load
+from benchmarks.app.unit import load
 from journal import App, Committed, Reducer, Refused, Transaction
 
 

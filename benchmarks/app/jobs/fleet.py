@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 import psutil
 
 from benchmarks import measure, servers
-from benchmarks.jobs import worker
+from benchmarks.app.jobs import worker
 from tests.support.postgres import Cluster, sql
 
-CHECKOUT = Path(__file__).resolve().parents[2]
+CHECKOUT = Path(__file__).resolve().parents[3]
 _DRAIN_SECONDS_MAX = 120
 _SETTLE_SECONDS = 0.2
 """The time for the last jobs of the warm-up to finish."""
@@ -31,7 +31,7 @@ Places = dict[str, Cluster | Path]
 
 
 class Load(NamedTuple):
-    """The jobs of one measurement and the workers that run them. `job` is a name from `benchmarks.jobs.worker`."""
+    """The jobs of one measurement and the workers that run them. `job` is a name from `benchmarks.app.jobs.worker`."""
 
     system: str
     job: str
@@ -65,7 +65,7 @@ class Saturation(NamedTuple):
 
 
 class Fleet:
-    """Processes of `benchmarks.jobs.worker` that run the library of one checkout."""
+    """Processes of `benchmarks.app.jobs.worker` that run the library of one checkout."""
 
     def __init__(self, processes: list[Any], counters: mmap.mmap) -> None:
         self._processes = processes

@@ -10,9 +10,9 @@ from statistics import median, quantiles
 from typing import NamedTuple
 
 from benchmarks import measure, servers
-from benchmarks.jobs.fleet import CHECKOUT, Places, new_location, server_cpu_seconds
-from benchmarks.unit import apart, load
-from benchmarks.unit.load import Case, Result
+from benchmarks.app.jobs.fleet import CHECKOUT, Places, new_location, server_cpu_seconds
+from benchmarks.app.unit import apart, load
+from benchmarks.app.unit.load import Case, Result
 from tests.support.postgres import Cluster
 
 CASES = {

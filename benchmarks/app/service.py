@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.jobs.fleet import Places, new_location, run_on_both_stores
+from benchmarks.app.jobs.fleet import Places, new_location, run_on_both_stores
 from journal import App, Committed, Transaction
 from tests.support.postgres import Cluster
 

@@ -1,0 +1,1 @@
+"""Benchmarks of `App`: jobs, reactions and read models."""
