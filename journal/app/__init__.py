@@ -7,3 +7,16 @@ steps, and `context` runs their calls in the current job.
     worker       claims jobs, and calls their handlers
     read_models  keeps SQL tables up to date with the events
 """
+
+from typing import TYPE_CHECKING
+
+from journal._support.imports import import_late
+
+# `journal.admin` imports only the engine. After that, `journal.app` exists without its public module.
+# Type checkers must not see `__getattr__`, or they would accept any misspelled name.
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        if name != "read_models":
+            raise AttributeError(f"module 'journal.app' has no attribute {name!r}")
+        return import_late("journal.app.read_models")

@@ -37,6 +37,8 @@ def test_importing_journal_loads_no_optional_modules() -> None:
         "from journal import *; assert set(journal.__all__) <= set(globals())",
         "import pickle; assert pickle.loads(pickle.dumps(journal.App)) is journal.App",
         "journal.aio.AsyncJournal, journal.app.read_models.ReadModel",
+        "import journal.admin; journal.app.read_models.ReadModel",
+        "assert not hasattr(journal.app, 'read_model')",
         "assert not hasattr(journal, 'Application')",
     ],
 )
