@@ -6,15 +6,13 @@ import os
 import traceback
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import msgspec
 
 from journal._support import processes
+from journal._support.redaction import LIBRARY_DIRECTORY
 from journal.testing.memory import temporary_directory
-
-_LIBRARY: Final = f"{Path(__file__).parents[1]}{os.sep}"
 
 Write = Callable[[str], None]
 """Sends text to the parent without buffering, so that it survives SIGKILL."""
@@ -49,7 +47,7 @@ def format_error(error: BaseException) -> str:
     summary = traceback.TracebackException.from_exception(error)
     link: traceback.TracebackException | None = summary
     while link is not None:
-        link.stack[:-1] = [frame for frame in link.stack[:-1] if not frame.filename.startswith(_LIBRARY)]
+        link.stack[:-1] = [frame for frame in link.stack[:-1] if not frame.filename.startswith(LIBRARY_DIRECTORY)]
         link = link.__cause__ or link.__context__
     return "".join(summary.format())
 

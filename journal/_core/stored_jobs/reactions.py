@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -11,15 +11,13 @@ from journal._codec.names import class_names
 from journal._codec.payloads import TypeMismatchError
 from journal._codec.shapes import DeclaredShape
 from journal._core.log.metadata import decode_metadata
-from journal._core.log.schemas import Schema
+from journal._core.log.schemas import Schema, parse_envelope
 from journal._core.log.streams import REACTION_PREFIX
 from journal._core.requests import Context
 from journal._format.records import OperationRecord
 from journal._store import Reader, digest
 from journal._support.sizes import OP_ID_BYTES_MAX
 from journal.values import AlreadyCommitted, Committed, JobInfo
-
-_decode_copy: Final = msgspec.json.Decoder(Committed[msgspec.Raw]).decode
 
 
 class ReactionSchema(Schema):
@@ -92,7 +90,7 @@ class _InvalidEvent(Committed[Any], frozen=True):
 def envelope_of(payload: bytes) -> Committed:
     """Return the event in a copy, with its own payload as JSON."""
     try:
-        return _decode_copy(payload)
+        return parse_envelope(payload)
     except msgspec.ValidationError:
         raise TypeMismatchError("the value was appended to the reaction's own stream; cancel the job") from None
 

@@ -12,7 +12,7 @@ from functools import lru_cache
 from itertools import repeat
 from typing import Final
 
-import msgspec
+from journal._codec.encoding import encode_json
 
 _BYTEA: Final = 17
 BIGINT: Final = 20
@@ -39,7 +39,6 @@ _pack_array_field_header: Final = struct.Struct(">7i").pack
 _ARRAY_HEADER_BYTES: Final = 20
 _CACHED_INTEGERS_MAX: Final = 8
 """A small commit sends five such arrays. They only number its parts, so most commits repeat them."""
-_encode_json: Final = msgspec.json.Encoder().encode
 
 NULL: Final = _pack_field_header(_OWN_TYPE, -1)
 """A null field of any type."""
@@ -47,7 +46,7 @@ NULL: Final = _pack_field_header(_OWN_TYPE, -1)
 
 def to_jsonb(value: object) -> bytes:
     """Return a parameter of the type `jsonb`."""
-    return _JSONB_VERSION + _encode_json(value)
+    return _JSONB_VERSION + encode_json(value)
 
 
 def to_composite(*fields: bytes) -> bytes:

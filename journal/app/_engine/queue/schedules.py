@@ -37,15 +37,15 @@ from journal._store import (
     Write,
     identity_key,
 )
+from journal._support.sizes import SECOND_NS
 from journal.app._engine.model.declarations import CLOCK_STEP_NS, HandlerSpec, ScheduleSpec
 from journal.errors import SequenceConflictError
 
-_SECOND: Final = 1_000_000_000
 _LOOKBACK_TICKS_MAX: Final = 10_000
 """After a long outage, this many missed ticks are counted. The latest is then found without visiting the others."""
-_AHEAD_NS: Final = 3600 * _SECOND
+_AHEAD_NS: Final = 3600 * SECOND_NS
 """A schedule needs an operator if its ticks have been created for longer than this in advance."""
-_UNDECLARED_NS: Final = 86_400 * _SECOND
+_UNDECLARED_NS: Final = 86_400 * SECOND_NS
 """A schedule that no release declares for this long starts afresh. A rollback usually ends sooner."""
 _COVERED_MAX: Final = 8
 """The periods in a schedule's record. Each outage adds one, and a wrong clock needs only the longest gaps."""
@@ -58,11 +58,11 @@ class _ChangedError(Exception):
 def ticks_after(spec: ScheduleSpec, after: int) -> Iterator[int]:
     """Yield the ticks later than a time, in increasing order. Times are nanoseconds since the epoch."""
     if isinstance(spec.when, int):
-        interval = spec.when * _SECOND
+        interval = spec.when * SECOND_NS
         yield from range((after // interval + 1) * interval, TIME_MAX, interval)
         return
-    for local in CronSim(spec.when, datetime.fromtimestamp(after // _SECOND, spec.zone)):
-        tick = int(local.timestamp()) * _SECOND
+    for local in CronSim(spec.when, datetime.fromtimestamp(after // SECOND_NS, spec.zone)):
+        tick = int(local.timestamp()) * SECOND_NS
         if tick > after:  # In the second pass of a repeated hour, a fixed time maps to the first pass.
             after = tick
             yield tick
@@ -144,10 +144,10 @@ def _due_ticks(spec: ScheduleSpec, after: int, now: int) -> Iterator[int]:
 def _latest_tick(spec: ScheduleSpec, after: int, now: int) -> tuple[int, int]:
     """Return the last due tick, and a lower bound on the number of those before it. There must be one."""
     if isinstance(spec.when, int):
-        interval = spec.when * _SECOND
+        interval = spec.when * SECOND_NS
         return now // interval * interval, now // interval - after // interval - 1
     ticks = list(islice(_due_ticks(spec, after, now), _LOOKBACK_TICKS_MAX))
-    latest, span = ticks[-1], 60 * _SECOND
+    latest, span = ticks[-1], 60 * SECOND_NS
     while len(ticks) == _LOOKBACK_TICKS_MAX and now - span > latest:
         if recent := deque(_due_ticks(spec, now - span, now), maxlen=1):
             return recent[0], len(ticks)
@@ -161,7 +161,7 @@ def tick_id(tick: int) -> str:
 
 
 def _moment(tick: int) -> datetime:
-    return datetime.fromtimestamp(tick // _SECOND, UTC)
+    return datetime.fromtimestamp(tick // SECOND_NS, UTC)
 
 
 def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | None) -> Steps[str | None]:
@@ -237,7 +237,7 @@ def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> 
         return min(next_tick - 1, now)
     # Only the time of day has moved, so each date keeps exactly one tick.
     midnight = datetime.combine(_date(next_tick, old), time(), spec.zone)
-    start = int(midnight.timestamp()) * _SECOND - 1
+    start = int(midnight.timestamp()) * SECOND_NS - 1
     moved_tick = next(ticks_after(spec, start), next_tick)
     if all(_date(tick, old) == _date(tick, spec) for tick in (next_tick, moved_tick)):
         return start

@@ -10,6 +10,7 @@ from journal import _store as store
 from journal._core import tombstones
 from journal._core.removal.deletion import BATCH_ROWS_MAX, Deletion, SplitError
 from journal._core.requests import Context, Read, Steps
+from journal._core.rows import all_rows
 from journal._core.stored_jobs import reading
 from journal._core.stored_jobs.needs import is_active
 from journal._format.job_index import JOBS, parent_name, reused_name
@@ -63,7 +64,7 @@ def _plan_for_id(row: Row[Any], parent: bytes | None, scope: Scope, reader: Read
         if tombstone.finished_at <= scope.forget_cutoff or tombstone.parent == parent:
             return tombstones.remove_key(row, scope.ctx.now())
         return None
-    jobs = list(store.checked(store.scan_all(reader, JOBS + store.pack_u64(row.position))))
+    jobs = all_rows(reader, JOBS + store.pack_u64(row.position))
     if not jobs:
         (current,) = reader.get([row.key])
         if current is None or current.position != row.position:

@@ -25,8 +25,6 @@ _YIELD_NS_PER_CALL: Final = 1_000_000
 """Several times the cost of replaying a call, so that replays take a small part of a busy worker's time."""
 _YIELD_NS_MAX: Final = 2_000_000_000
 """Bounds how late a job learns of a failure that follows a result."""
-_DELAYS: Final = ("limit", "paused")
-"""The reasons of the waits whose end a call can detect only by trying again."""
 _UNSTABLE_ARGUMENT: Final = (
     "the job did not repeat the call that was accepted earlier, so if an argument is a random value or the time, "
     "first compute it in a step"
@@ -64,7 +62,7 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
             checked = yield from _poll(execution, open_call, checked)
         else:
             yield Block(open_call)
-            if wait.reason in _DELAYS and replay.is_poller(open_call):
+            if wait.is_delay and replay.is_poller(open_call):
                 return  # The call ahead of it has gone on, so there may be room for this one too.
 
 
@@ -167,7 +165,7 @@ def _poll(execution: Execution, poller: OpenCall, checked: _Checked) -> Steps[_C
             ready.add(Topic.CONFIRMATION.value)
     now, retried = execution.ctx.now(), set()
     for open_call, wait in waits.items():
-        if wait.reason in _DELAYS:  # The first in line tries again, and the next follows if that works.
+        if wait.is_delay:  # The first in line tries again, and the next follows if that works.
             is_over = wait.topics not in retried
             retried.add(wait.topics)
         elif wait.hold is not None:  # Another branch can end a hold by reaching a call, which commits nothing.

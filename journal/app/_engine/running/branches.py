@@ -61,6 +61,11 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True):
     hold: StoredHold | None = None
     error: str = ""
 
+    @property
+    def is_delay(self) -> bool:
+        """Whether a limit or a pause delays the call, which can detect the end of that only by trying again."""
+        return self.reason in ("limit", "paused")
+
 
 class Timeout(Protocol):
     """An asyncio timeout of the handler."""

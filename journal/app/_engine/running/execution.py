@@ -349,7 +349,7 @@ class Execution:
         waits = self.replay.blocked.copy()
         if self.has_raised_cancelled and any(call.cleanup or call.follows_cancelled for call in waits):
             return True  # A branch has to clean up.
-        return self.replay.is_busy() or any(wait.hold or wait.reason in ("limit", "paused") for wait in waits.values())
+        return self.replay.is_busy() or any(wait.hold or wait.is_delay for wait in waits.values())
 
     def close(self) -> None:
         """Make the calls that are still waiting, and all later ones, raise `Suspended`, without adding an ending."""
