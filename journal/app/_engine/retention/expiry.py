@@ -401,7 +401,7 @@ class Expiry:
     def _handlers_of(self, operation: Row[OperationRecord], jobs: list[Job], epoch: Epoch) -> set[str]:
         """Return the handlers that have a job for an event, recorded or not."""
         names = {row.record.handler for row in jobs}
-        if operation.record.payload and operation.position > max(epoch.start, epoch.floor):
+        if operation.record.payload and epoch.is_readable(operation.position):
             for name, saved in self._handlers.items():
                 if saved.stream == operation.record.stream and saved.start < operation.position:
                     names.add(name)
