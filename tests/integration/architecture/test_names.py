@@ -1,7 +1,8 @@
-"""The public names and their reference documentation."""
+"""The public names and their reference documentation, and the names of classes."""
 
 import inspect
 import re
+from collections import Counter
 
 import journal
 import journal.admin
@@ -130,3 +131,19 @@ def test_errors_do_not_inherit_from_each_other() -> None:
         if one is not other and issubclass(one, other)
     ] == []
     assert [error.__name__ for error in classes if not issubclass(error, journal.JournalError)] == []
+
+
+def test_no_two_classes_share_a_name() -> None:
+    paths = [*ROOT.glob("journal/**/*.py"), *ROOT.glob("recovery/*.py")]
+    source = "".join(path.read_text(encoding="utf-8") for path in paths)
+    counts = Counter(re.findall(r"^class _?(\w+)", source, re.MULTILINE))
+
+    assert {name for name, count in counts.items() if count > 1} == {
+        "Call",  # The input of a Django task, whose type is stored.
+        # Each of these stands for the public class, and users see its name in an error, a signature or a repr.
+        "EffectInFlightError",
+        "EffectUncertainError",
+        "EffectUnresolvedError",
+        "Handler",
+        "Journal",
+    }
