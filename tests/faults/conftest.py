@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import hypothesis
 import pytest
 
-from tests.faults.crash.support.processes import ForkServer, Processes
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import ForkServer, Processes
 
 hypothesis.settings.register_profile("dev", deadline=None, print_blob=True)
 hypothesis.settings.register_profile("ci", deadline=None, print_blob=True, derandomize=True, database=None)

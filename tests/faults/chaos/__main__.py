@@ -10,8 +10,8 @@ import tempfile
 from pathlib import Path
 
 from tests.faults.chaos.campaign import LOAD, Campaign
-from tests.faults.crash.support.processes import ForkServer
 from tests.support.postgres import cluster_root
+from tests.support.processes import ForkServer
 
 
 def main() -> int:

@@ -27,8 +27,8 @@ from tests.faults.chaos.coupons import redemptions
 from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
-from tests.faults.crash.support.processes import Processes
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import Processes
 from tests.support.threads import BackgroundCall
 
 LOAD: Final = 2.5

@@ -28,8 +28,8 @@ from tests.faults.chaos import coupons, ledger, notices, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import DEBIT, Provider
 from tests.faults.chaos.service import Service, Site
-from tests.faults.crash.support.processes import Processes
 from tests.support.lines import read_lines
+from tests.support.processes import Processes
 from tests.support.threads import TIMEOUT_SECONDS
 
 T = TypeVar("T")

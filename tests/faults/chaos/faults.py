@@ -15,10 +15,10 @@ from typing import Final
 
 import journal
 from tests.faults.chaos.service import SILENCE, Site, work
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.postgres.audit import wait_for_row
-from tests.faults.postgres.network import Proxy
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import KILLED, Processes
 
 DURATION_SECONDS_MAX: Final = 2.5 * SILENCE
 LOSSY: Final = "asynchronous failover"

@@ -23,9 +23,9 @@ from tests.faults.chaos import coupons, notices, purchases
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.ledger import REACTION, TRANSFER, Ledger, key_of
 from tests.faults.chaos.provider import DEBIT, DeclinedError, Request, ask
-from tests.faults.crash.support.processes import send_to_parent
 from tests.support import stock
 from tests.support.lines import append_line
+from tests.support.processes import send_to_parent
 from tests.support.threads import BackgroundCall
 
 # All periods are in seconds. They are short, so that many faults outlast them.

@@ -11,8 +11,8 @@ from tests.faults.chaos.bugs import BUGS, LONG_BUGS
 from tests.faults.chaos.campaign import Campaign
 from tests.faults.chaos.notices import Notices
 from tests.faults.chaos.purchases import ORDERS, Placed
-from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres.audit import eventually
+from tests.support.processes import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

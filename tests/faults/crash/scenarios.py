@@ -13,7 +13,6 @@ import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerformed, Reducer
 from journal._core.removal import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
-from tests.faults.crash.support.processes import crash
 from tests.faults.crash.support.service import (
     STREAM,
     Delivery,
@@ -26,6 +25,7 @@ from tests.faults.crash.support.service import (
 )
 from tests.faults.crash.support.state import CURSOR, GROUP, GROUP_SIZE, recover
 from tests.faults.crash.support.sweep import Act
+from tests.support.processes import crash
 from tests.support.provider import Kind
 
 

@@ -23,8 +23,8 @@ import journal
 from journal import Committed
 from journal.values import EffectEvent, EffectRecord
 from tests.faults.crash.roles import SoakWorkspace, run_role
-from tests.faults.crash.support.processes import KILLED, ForkServer, Process, Processes
 from tests.faults.crash.support.service import lmdb_of
+from tests.support.processes import KILLED, ForkServer, Process, Processes
 from tests.support.threads import wait_until
 
 PROCESS_COUNTS: Final = {"worker": 2, "tasks": 2, "recoverer": 2, "reader": 2}

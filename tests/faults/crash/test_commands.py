@@ -13,8 +13,8 @@ import journal
 from journal import Committed, Journal, Reducer, Refused, Transaction
 from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 
 with contextlib.suppress(ImportError):
     import_postgres("store")  # The fork server imports this module, which saves each worker the import of psycopg.

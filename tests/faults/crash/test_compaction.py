@@ -13,9 +13,9 @@ from journal._core.removal import compaction
 from journal._store import DELETIONS, scan_all
 from journal.errors import CompactedCursorError
 from tests.faults.crash.support.injection import CrashInjector
-from tests.faults.crash.support.processes import Process, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Delivery, Workspace
 from tests.faults.crash.support.sweep import crash_at_each_point
+from tests.support.processes import Process, Processes, receive_from_parent, send_to_parent
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -12,9 +12,9 @@ import pytest
 import journal
 from journal import Accepted
 from journal.errors import EffectInFlightError, JournalClosedError
-from tests.faults.crash.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Service, Workspace, key_of
 from tests.faults.crash.support.state import check_all, count, recover
+from tests.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 
 CALLERS = 8
 

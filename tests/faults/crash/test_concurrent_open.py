@@ -9,8 +9,8 @@ import pytest
 
 from journal._storage.lmdb import pages, paths
 from tests.faults.crash.support.injection import NEVER, CrashInjector
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Workspace
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
 
 COMMITS_DURING_VERIFY = 20
 """Enough commits for LMDB to reuse pages that the verifier is still reading."""

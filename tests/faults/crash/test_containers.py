@@ -10,9 +10,9 @@ import pytest
 from journal.errors import EffectInFlightError, JournalBusyError
 from tests.faults.crash.support.containers import can_make_containers, in_container, mount_overlay
 from tests.faults.crash.support.injection import PauseInjector, instrument_commits
-from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Service, Workspace, key_of, key_text
 from tests.faults.crash.support.state import check_all, count, recover
+from tests.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 
 pytestmark = pytest.mark.needs("pid namespaces")
 

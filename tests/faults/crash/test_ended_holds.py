@@ -12,8 +12,8 @@ from journal._runtime.group_commit import GroupCommit
 from journal.app._engine.services import hold_notices
 from journal.testing import ManualClock
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.support.order_desk import Order, OrderDesk, Setup
+from tests.support.processes import KILLED, Processes
 
 pytestmark = pytest.mark.slow
 

@@ -12,8 +12,8 @@ import pytest
 from journal import App, NotPerformed
 from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
-from tests.faults.crash.support.processes import Processes
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 killed_or_resumed = pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "resumed"])

@@ -7,8 +7,8 @@ import pytest
 
 import journal
 from journal._support.sizes import MAP_BYTES_MIN
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
 
 PROCESSES, THREADS, ROUNDS = 3, 6, 5
 LARGE = "x" * 100_000

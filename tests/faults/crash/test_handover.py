@@ -11,9 +11,9 @@ import journal
 from journal import App, current_attempt
 from journal.admin import Admin
 from tests.faults.crash.support.breakpoints import at_each_commit
-from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Workspace
 from tests.support.handover import DeclinedError, Placed, declare_reaction, intents_for
+from tests.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider, message_id
 from tests.support.threads import wait_until
 

@@ -12,9 +12,9 @@ from journal.app._engine.retention import scans
 from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.crash.support.service import Workspace
 from tests.faults.crash.support.shop import DAY_SECONDS, Shop, Version, deliveries, finish
+from tests.support.processes import KILLED, Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 killed_or_resumed = pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "resumed"])

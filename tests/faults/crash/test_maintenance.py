@@ -12,10 +12,10 @@ import journal
 from journal._storage.lmdb import paths
 from tests.faults.crash.scenarios import AFTER, BEFORE, Setup, first_key
 from tests.faults.crash.support.injection import NEVER, CrashInjector
-from tests.faults.crash.support.processes import KILLED, Processes, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace
 from tests.faults.crash.support.state import State, check_all, read_state, recover
 from tests.faults.crash.support.sweep import Act, crash_at_each_point, run_with_injector
+from tests.support.processes import KILLED, Processes, send_to_parent
 from tests.support.provider import KINDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]

@@ -6,9 +6,9 @@ from typing import Literal
 import pytest
 
 from tests.faults.crash.matrix import CASES, WINDOWS, Case, Point
-from tests.faults.crash.support.processes import KILLED, Processes, crash
 from tests.faults.crash.support.service import ProviderFailure, Service, Workspace
 from tests.faults.crash.support.state import check_all, count, recover
+from tests.support.processes import KILLED, Processes, crash
 from tests.support.provider import KINDS, Kind
 from tests.support.stubs import RecordingLogger
 

@@ -7,8 +7,8 @@ import pytest
 
 import journal
 from journal.errors import EffectPrunedError
-from tests.faults.crash.support.processes import KILLED, Process, Processes, send_to_parent
 from tests.faults.crash.support.service import Workspace, key_text
+from tests.support.processes import KILLED, Process, Processes, send_to_parent
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -5,10 +5,10 @@ from collections import Counter
 
 import pytest
 
-from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.crash.support.service import Workspace
 from tests.faults.crash.support.state import check_all, recover
 from tests.faults.crash.worker import work
+from tests.support.processes import KILLED, Process, Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -11,8 +11,8 @@ import pytest
 from journal import App, Committed, NotPerformed, Retry
 from journal.app.worker import dispatcher
 from tests.faults.crash.support.breakpoints import at_each_commit
-from tests.faults.crash.support.processes import KILLED, Processes, crash
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import KILLED, Processes, crash
 from tests.support.provider import FileProvider, message_id
 from tests.support.threads import wait_until
 

@@ -13,8 +13,8 @@ from journal import App, Committed
 from journal._runtime.group_commit import GroupCommit
 from journal.app.read_models import ReadModel
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.support import postgres
+from tests.support.processes import KILLED, Processes
 from tests.support.threads import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.postgres]

@@ -8,8 +8,8 @@ import pytest
 
 import journal
 from journal import Committed, Intent
-from tests.faults.crash.support.processes import KILLED, Processes, crash, receive_from_parent, send_to_parent
 from tests.support.live_payments import Payments, append, open_with, wait_for_cursor
+from tests.support.processes import KILLED, Processes, crash, receive_from_parent, send_to_parent
 
 pytestmark = pytest.mark.slow
 

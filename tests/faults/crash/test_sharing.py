@@ -11,9 +11,9 @@ import pytest
 from journal._storage.lmdb.environment import READERS_MAX
 from journal._support.sizes import MAP_BYTES_MIN
 from journal.errors import JournalBusyError, JournalClosedError
-from tests.faults.crash.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, lmdb_of
 from tests.faults.crash.support.state import check_all, count, recover
+from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.support.provider import KINDS
 
 PAGE_BYTES = 4_096

@@ -14,8 +14,8 @@ import journal
 from journal import Committed, Intent, NotPerformed, Retry, errors
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
-from tests.faults.crash.support.processes import KILLED, Process, Processes, crash, send_to_parent
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import KILLED, Process, Processes, crash, send_to_parent
 from tests.support.provider import FileProvider
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until

@@ -5,7 +5,7 @@ import pathlib
 import pytest
 
 from tests.faults.crash.soak import soak
-from tests.faults.crash.support.processes import Processes
+from tests.support.processes import Processes
 
 SECONDS = 5
 

@@ -4,10 +4,10 @@ import pytest
 
 from tests.faults.crash.scenarios import SCENARIOS, Scenario
 from tests.faults.crash.support.injection import NEVER, CrashInjector
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.crash.support.service import Workspace
 from tests.faults.crash.support.state import check_all, recover
 from tests.faults.crash.support.sweep import crash_at_each_point
+from tests.support.processes import KILLED, Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -23,9 +23,9 @@ from journal import Committed, EffectUnresolvedError
 from journal._storage.lmdb.reader import Snapshot
 from journal.errors import EffectInFlightError, JournalBusyError
 from tests.faults.crash.support.injection import PauseInjector, instrument_commits
-from tests.faults.crash.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, key_of, key_text
 from tests.faults.crash.support.state import check_all, recover
+from tests.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 from tests.support.threads import wait_until
 
 WAIT_SECONDS = 0.3

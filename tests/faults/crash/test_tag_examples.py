@@ -16,9 +16,9 @@ from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.chaos.faults import Faults, Server
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
-from tests.faults.postgres.network import Stall
 from tests.support.lines import append_line, read_lines
+from tests.support.network import Stall
+from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.support.tag_examples import EXAMPLES, OPTIONS, Request, delay_commits, remove_tag_guards
 from tests.support.threads import wait_for, wait_until
 

@@ -10,9 +10,9 @@ from typing import get_args
 
 import journal
 from journal import Committed, EffectFailedError, EffectUnresolvedError, NotPerformed
-from tests.faults.crash.support.processes import send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, ProviderFailure, Service, Workspace
 from tests.faults.crash.support.state import CURSOR, GROUP, GROUP_SIZE
+from tests.support.processes import send_to_parent
 from tests.support.provider import KINDS
 
 THREADS = 4

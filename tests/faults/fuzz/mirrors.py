@@ -20,9 +20,9 @@ from journal._storage.lmdb.format import CONTENT, with_checksum
 from journal._storage.lmdb.mirror import writer
 from journal._storage.lmdb.mirror.format import FILE_NAMES, HEADER_BYTES, MARK_BYTES, Mark
 from journal._store import MIRROR_KEY
-from tests.faults.crash.support.processes import receive_from_parent, send_to_parent
 from tests.faults.fuzz.pages import DATA_BYTES_MAX
 from tests.support.cli import run
+from tests.support.processes import receive_from_parent, send_to_parent
 
 EVENTS: Final = [f"order {number} " * 20 for number in range(20)]
 COMPLETE: Final = "has every event"

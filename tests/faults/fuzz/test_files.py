@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings, strategies as st
 
 from tests.faults.crash.flips import Results, build_sample
-from tests.faults.crash.support.processes import Processes
 from tests.faults.fuzz.pages import Edit, check_file, edited
+from tests.support.processes import Processes
 
 pages = st.integers(0, 20)
 """The range extends past the used pages, into the space reserved for outcomes."""

@@ -12,8 +12,8 @@ import journal
 from journal._storage.lmdb.format import HEADER_KEY, OWNERS, log_key
 from journal._store import MIRROR_KEY, MOVE_KEY, RESTORED_KEY
 from journal.testing.memory import temporary_directory
-from tests.faults.crash.support.processes import Processes
 from tests.faults.fuzz.mirrors import COMPLETE, REFUSED, TORN, Change, Files, Results, build_sample, serve
+from tests.support.processes import Processes
 
 Attempt = Callable[[Change], Results]
 

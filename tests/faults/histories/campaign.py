@@ -10,9 +10,9 @@ import msgspec
 
 from journal import Journal
 from tests.faults.crash.support.injection import NEVER
-from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.histories.client import CHECKSUM, LAST_WRITE_ID, MAIN_STREAM, Bug, Role, serve
 from tests.faults.histories.history import Call, Event, Followed, Log, Seen
+from tests.support.processes import KILLED, Process, Processes
 from tests.support.threads import BackgroundCall, wait_until
 
 ROLES = (

@@ -14,7 +14,6 @@ from journal import Reducer, SequenceConflictError, Transaction
 from journal._runtime import state_cache
 from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
-from tests.faults.crash.support.processes import receive_from_parent, send_to_parent
 from tests.faults.histories.history import (
     Call,
     Conflicted,
@@ -29,6 +28,7 @@ from tests.faults.histories.history import (
 )
 from tests.support.async_adapter import AsyncFacade
 from tests.support.lines import append_line
+from tests.support.processes import receive_from_parent, send_to_parent
 from tests.support.threads import BackgroundCall
 
 with contextlib.suppress(ImportError):

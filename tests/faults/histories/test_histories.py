@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 import journal
-from tests.faults.crash.support.processes import Processes
 from tests.faults.histories import bugs
 from tests.faults.histories.campaign import Campaign
 from tests.faults.histories.client import CHECKSUM, Bug
 from tests.faults.histories.history import Event
 from tests.support.postgres import connect
+from tests.support.processes import Processes
 
 pytestmark = [
     pytest.mark.slow,

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from tests.faults.postgres.audit import Audit, Open, Restore, wait_for_row
-from tests.faults.postgres.network import Proxy
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, run, sql
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS

@@ -18,9 +18,9 @@ import pytest
 import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.handle import import_postgres
-from tests.faults.crash.support.processes import Child, receive_from_parent, send_to_parent
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
+from tests.support.processes import Child, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 

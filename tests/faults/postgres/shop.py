@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from journal import App, Committed, EffectFailedError, NotPerformed, Retry, Transaction, current_attempt
-from tests.faults.crash.support.processes import receive_from_parent, send_to_parent
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import receive_from_parent, send_to_parent
 
 ROUTES = ("saga", "child", "reaction")
 """What refunds an order: its job after a decline, a child if a step finds no stock, or a reaction to `SoldOut`."""

@@ -13,12 +13,12 @@ from journal import Accepted, App
 from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from journal.testing import ManualClock
-from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open, eventually
-from tests.faults.postgres.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.journals import leave_open, phases, sum_reducer
+from tests.support.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.threads import BackgroundCall, wait_for, wait_until
 

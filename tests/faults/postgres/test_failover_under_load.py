@@ -13,11 +13,11 @@ import pytest
 from journal import Accepted, App, NotPerformed
 from journal.admin import Admin
 from journal.values import JobInfo
-from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres.audit import Restore
-from tests.faults.postgres.network import Proxy
 from tests.faults.postgres.shop import Order, Provider, Shop, new_orders, work
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster
+from tests.support.processes import Processes
 from tests.support.restores import confirm_despite_gaps
 from tests.support.service import BY
 from tests.support.threads import wait_until

@@ -14,7 +14,7 @@ from journal import App, Journal
 from journal._runtime.handle import import_postgres
 from journal.app.worker import dispatcher, services
 from tests.faults.postgres.audit import Open, eventually, wait_for_row
-from tests.faults.postgres.network import Proxy, pgbouncer
+from tests.support.network import Proxy, pgbouncer
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.threads import BackgroundCall, wait_until
 

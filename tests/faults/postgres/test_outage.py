@@ -12,10 +12,10 @@ from unittest import mock
 import journal
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.postgres.audit import IS_FULL, eventually
-from tests.faults.postgres.network import Proxy
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider
 
 HOSTS, SLOTS = 3, 8

@@ -12,11 +12,11 @@ import pytest
 
 from journal import Journal, current_attempt
 from journal.errors import EffectInFlightError
-from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open
-from tests.faults.postgres.network import Proxy
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 

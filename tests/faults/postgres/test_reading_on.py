@@ -11,11 +11,11 @@ import pytest
 from journal import Committed, Intent, Journal
 from journal._runtime.handle import import_postgres
 from recovery.window import Window
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.postgres.audit import Open, Restore
-from tests.faults.postgres.network import Proxy
 from tests.support.live_payments import Payments, append, open_with, wait_for_cursor
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_for, wait_until
 

@@ -14,12 +14,12 @@ import journal
 from journal import Accepted, Journal
 from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
-from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open, eventually
-from tests.faults.postgres.network import Proxy
 from tests.faults.powerloss.commands import WALLETS, pay
+from tests.support.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import BackgroundCall, BlockingStub

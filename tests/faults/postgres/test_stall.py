@@ -6,8 +6,8 @@ import time
 from typing import Any
 
 import journal
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.postgres import Cluster, connect
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.threads import TIMEOUT_SECONDS
 
 WORKERS, SLOTS, STALL_SECONDS = 3, 4, 8

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 
 from journal import App
-from tests.faults.postgres.network import Proxy
+from tests.support.network import Proxy
 from tests.support.stubs import RecordingLogger
 
 

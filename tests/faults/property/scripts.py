@@ -8,7 +8,7 @@ from typing import Any
 
 import journal
 from journal import Accepted, Found, Intent, Journal, NotPerformed, Reducer, Refused, Tag, Transaction, Uncertain
-from tests.faults.crash.support.processes import crash
+from tests.support.processes import crash
 from tests.support.stubs import Boom, RecordingLogger
 
 from .model import REFUSED_LENGTH, Key, Operation, PlannedIntent, Script, content_for

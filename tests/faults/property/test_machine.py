@@ -20,8 +20,8 @@ from hypothesis.stateful import (
 
 from journal import Accepted, AlreadyCommitted, Committed, Journal, JournalError, NotPerformed, Refused, Settled
 from journal.testing.memory import memory_directory
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.support.async_adapter import AsyncFacade
+from tests.support.processes import KILLED, Processes
 from tests.support.stubs import Boom, RecordingLogger
 
 from .model import (

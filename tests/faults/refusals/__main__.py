@@ -7,9 +7,9 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.crash.support.processes import ForkServer
 from tests.faults.refusals.histories import LIMITS, ROUTES, VIOLATIONS, explore
 from tests.support import postgres
+from tests.support.processes import ForkServer
 
 TMPFS = Path("/dev/shm")
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from journal.testing import ManualClock
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.refusals.provider import Answer, Lookup
 from tests.faults.refusals.shop import KILL, RETRY_SECONDS, WINDOW_SECONDS, Shop, World, serve_until_killed
+from tests.support.processes import KILLED, Processes
 
 ROUTES = tuple(WINDOW_SECONDS)
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")

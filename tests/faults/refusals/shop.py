@@ -6,8 +6,8 @@ from typing import Any
 import journal
 from journal import App, Committed, EffectFailedError, Intent, Retry, current_attempt
 from journal.testing import ManualClock
-from tests.faults.crash.support.processes import crash, send_to_parent
 from tests.faults.refusals.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
+from tests.support.processes import crash, send_to_parent
 from tests.support.stubs import RecordingLogger
 
 ATTEMPTS = 3

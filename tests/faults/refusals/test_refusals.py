@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from journal._core.effects import endings, ledger, outcomes
-from tests.faults.crash.support.processes import Processes
 from tests.faults.refusals.histories import ROUTES, VIOLATIONS, Result, Runner, explore
+from tests.support.processes import Processes
 
 for_each_route = pytest.mark.parametrize("route", ROUTES)
 

@@ -6,10 +6,10 @@ import sys
 import traceback
 from collections import Counter
 
-from tests.faults.crash.support.processes import ForkServer
 from tests.faults.refusals.__main__ import new_location
 from tests.faults.repairs.histories import run_history
 from tests.support.postgres import with_schema
+from tests.support.processes import ForkServer
 
 
 def main() -> int:

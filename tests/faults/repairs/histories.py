@@ -11,10 +11,10 @@ from random import Random
 
 import journal
 from journal import Journal
-from tests.faults.crash.support.processes import Process, Processes
 from tests.faults.repairs.model import Answer, Event, Kind, Model, ViolationError
 from tests.faults.repairs.operators import Operator
 from tests.faults.repairs.service import CONSUMER, Clock, Request, Shift, intents, serve
+from tests.support.processes import Process, Processes
 from tests.support.stubs import RecordingLogger
 
 SHIFTS = 6

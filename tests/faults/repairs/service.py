@@ -10,8 +10,8 @@ import psycopg  # noqa: F401 - the fork server then imports it once for all proc
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry, current_attempt
-from tests.faults.crash.support.processes import receive_from_parent, send_to_parent
 from tests.faults.repairs.model import Answer, Kind
+from tests.support.processes import receive_from_parent, send_to_parent
 from tests.support.stubs import RecordingLogger
 
 CONSUMER = "payouts"

@@ -10,10 +10,10 @@ import pytest
 from journal._core.consumers import answers
 from journal._core.removal import compaction
 from recovery.window import Window
-from tests.faults.crash.support.processes import Processes
 from tests.faults.repairs.histories import Service, run_history
 from tests.faults.repairs.model import ViolationError
 from tests.faults.repairs.service import Clock, serve
+from tests.support.processes import Processes
 
 
 def test_sample_of_histories_breaks_no_rule(new_journal_location: Callable[[], str], processes: Processes) -> None:

@@ -9,11 +9,11 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.faults.crash.support.processes import ForkServer, Processes
 from tests.faults.deployments.__main__ import start_server
 from tests.faults.restores.drill import Drill
 from tests.faults.restores.verdict import Result
 from tests.support.postgres import cluster_root, sql, with_schema
+from tests.support.processes import ForkServer, Processes
 
 
 def main() -> int:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import journal
-from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.restores.provider import (
     JOB_KINDS,
     JOB_ROUTES,
@@ -21,6 +20,7 @@ from tests.faults.restores.provider import (
 from tests.faults.restores.service import serve
 from tests.faults.restores.verdict import Result
 from tests.support.lines import read_lines
+from tests.support.processes import KILLED, Process, Processes
 from tests.support.restores import confirm_despite_gaps
 
 PAIRS = [

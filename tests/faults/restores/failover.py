@@ -8,11 +8,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import journal
-from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.restores.drill import Drill
 from tests.faults.restores.provider import JOB_ROUTES, KILLS, Order
 from tests.faults.restores.service import POLL_SECONDS
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import KILLED, Process, Processes
 from tests.support.threads import wait_until
 
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from journal import NotPerformed, current_attempt
-from tests.faults.crash.support.processes import crash
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import crash
 
 LOOKUP_KINDS = ("key", "name", "customer")
 """The field by which a lookup searches. A search by customer is too broad, because it also finds other orders."""

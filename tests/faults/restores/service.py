@@ -18,7 +18,6 @@ from journal import Accepted, App, Committed, Intent, NotPerformed, Retry, Trans
 from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, Key
 from journal.values import EffectRecord, JobInfo
-from tests.faults.crash.support.processes import TIMEOUT_SECONDS
 from tests.faults.restores.provider import (
     CHAIN_ROUTES,
     LOOKUP_KINDS,
@@ -29,6 +28,7 @@ from tests.faults.restores.provider import (
     opposite,
 )
 from tests.support.lines import append_line
+from tests.support.processes import TIMEOUT_SECONDS
 
 RETRY = Retry(initial=0.001)
 POLL_SECONDS = 0.25

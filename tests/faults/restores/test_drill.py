@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.crash.support.processes import Processes
 from tests.faults.restores.drill import Drill
 from tests.faults.restores.failover import FailoverDrill
 from tests.faults.restores.provider import KILLS
 from tests.faults.restores.verdict import Result
 from tests.support.platforms import needs_fork
 from tests.support.postgres import Cluster
+from tests.support.processes import Processes
 
 pytestmark = needs_fork
 

@@ -7,8 +7,8 @@ from typing import Any
 
 from journal._storage.lmdb.store import LmdbStore
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 
 
 class Breakpoint(CrashInjector):

@@ -21,9 +21,9 @@ from journal._storage.lmdb.environment import Environment
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore
 from journal.testing.instrumentation import watch_steps
-from tests.faults.crash.support.processes import crash, send_to_parent
 from tests.faults.crash.support.service import Delivery, Workspace
 from tests.support.async_adapter import AsyncFacade
+from tests.support.processes import crash, send_to_parent
 
 NEVER = 0
 WRITE_POINTS = {"put": "after a put", "putmulti": "after a put", "delete": "after a delete", "pop": "after a delete"}

@@ -10,8 +10,8 @@ import msgspec
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed
-from tests.faults.crash.support.processes import Child
 from tests.support.lines import append_line, read_lines
+from tests.support.processes import Child
 from tests.support.provider import KINDS, FileProvider, Kind, message_id
 
 STREAM = "deliveries"

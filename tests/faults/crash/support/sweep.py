@@ -7,8 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.faults.crash.support.injection import INSTRUMENTS, NEVER, CrashInjector
-from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.crash.support.service import Workspace
+from tests.support.processes import KILLED, Processes
 
 SAMPLED_POINTS = {"steps": 16, "tasks": 4, "commits": 6, "files": 16, "lines": 3}
 """The maximum number of points to try for each call. The variable `JOURNAL_CRASH_POINTS` overrides it."""

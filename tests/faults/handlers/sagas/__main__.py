@@ -7,10 +7,10 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.crash.support.processes import ForkServer
 from tests.faults.handlers.sagas.campaign import CORRECT, Campaign
 from tests.faults.handlers.sagas.service import Site
 from tests.support.postgres import Cluster, cluster_root
+from tests.support.processes import ForkServer
 
 
 def main() -> int:

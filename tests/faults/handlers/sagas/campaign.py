@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from journal import Job
 from journal.values import JobInfo
-from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.handlers.sagas.programs import Saga, generate
 from tests.faults.handlers.sagas.provider import Entry
 from tests.faults.handlers.sagas.service import AT_ONCE, Service, Site, work
+from tests.support.processes import KILLED, Process, Processes
 
 CORRECT: Final = ("completed", "failed and undone", "cancelled and undone")
 WORKERS: Final = 2

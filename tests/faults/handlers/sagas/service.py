@@ -14,10 +14,10 @@ from unittest import mock
 
 from journal import App, Cancelled, EffectFailedError, Retry, WaitTimeoutError
 from journal._core.effects import outcomes
-from tests.faults.crash.support.processes import send_to_parent
 from tests.faults.handlers.branches import in_threads
 from tests.faults.handlers.sagas.programs import generate
 from tests.faults.handlers.sagas.provider import Declined, Provider
+from tests.support.processes import send_to_parent
 
 AT_ONCE: Final = 30
 """How many sagas are unfinished at a time."""

@@ -5,9 +5,9 @@ from typing import Final
 
 import pytest
 
-from tests.faults.crash.support.processes import Processes
 from tests.faults.handlers.sagas.campaign import CORRECT, Campaign
 from tests.faults.handlers.sagas.service import Site
+from tests.support.processes import Processes
 
 SAGAS: Final = 30
 

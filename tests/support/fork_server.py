@@ -20,8 +20,7 @@ import structlog  # noqa: F401 - preloaded; the library imports it when a journa
 
 from journal import App, AsyncJournal  # noqa: F401 - preloaded for all children
 from journal.testing import ManualClock  # noqa: F401 - preloaded for all children
-
-from .processes import REQUEST_BYTES_MAX, Child, Processes
+from tests.support.processes import REQUEST_BYTES_MAX, Child, Processes
 
 
 def serve(listener: socket.socket, client: socket.socket) -> None:

@@ -1,7 +1,7 @@
 """Start child processes cheaply through a fork server.
 
-The server (`server.py`) imports the library but never opens a journal, so each fork behaves like a new interpreter. A
-child has a channel to the process that requested it, and can request children of its own.
+The server (`fork_server.py`) imports the library but never opens a journal, so each fork behaves like a new
+interpreter. A child has a channel to the process that requested it, and can request children of its own.
 """
 
 import contextlib
@@ -172,7 +172,7 @@ class ForkServer:
                 "-W",
                 "error",
                 "-m",
-                f"{package}.server",
+                f"{package}.fork_server",
                 str(listener.fileno()),
                 str(self._client.fileno()),
             ],
