@@ -13,8 +13,8 @@ from journal._support import system
 from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
 from tests.support.forced_mirror import force_mirrors
-from tests.support.forks import Forks
 from tests.support.peer import Peer, fork_server
+from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.stubs import Clock
 
@@ -243,13 +243,13 @@ def provider(tmp_path: Path) -> FileProvider:
 
 
 @pytest.fixture(scope="session")
-def peer_forks() -> Iterator[Forks | None]:
+def peer_forks() -> Iterator[Processes | None]:
     with fork_server() as forks:
         yield forks
 
 
 @pytest.fixture
-def start_peer(path: Path, provider: FileProvider, peer_forks: Forks | None) -> Iterator[Callable[..., Peer]]:
+def start_peer(path: Path, provider: FileProvider, peer_forks: Processes | None) -> Iterator[Callable[..., Peer]]:
     """Return a function that starts another process with the same journal and provider."""
     peers: list[Peer] = []
 

@@ -19,6 +19,7 @@ from typing import Any, NoReturn
 import structlog  # noqa: F401 - preloaded; the library imports it when a journal opens
 
 from journal import App, AsyncJournal  # noqa: F401 - preloaded for all children
+from journal._runtime.handle import import_postgres
 from journal.testing import ManualClock  # noqa: F401 - preloaded for all children
 from tests.support.processes import REQUEST_BYTES_MAX, Child, Processes
 
@@ -27,6 +28,8 @@ def serve(listener: socket.socket, client: socket.socket) -> None:
     """Fork a child for each request until standard input closes."""
     logging.getLogger("journal").addHandler(logging.NullHandler())  # Failures are injected on purpose.
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # pytest handles Ctrl-C.
+    with contextlib.suppress(ImportError):
+        import_postgres("store")  # This saves each child the import of psycopg.
     gc.freeze()  # A collection in a child would copy every shared page.
     children: dict[int, Connection] = {}
     exits, wakeup = socket.socketpair()

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.support.forks import Forks
+from tests.support.peer_main import run_with_pipes
+from tests.support.processes import ForkServer, Processes
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 FORKED_SCENARIOS = {"append", "append_with_state", "call", "clear_and_rerun", "compact", "contend", "tally"}
@@ -24,7 +25,7 @@ class Peer:
     """A subprocess that runs one scenario of `peer_main.py` on the same journal."""
 
     def __init__(
-        self, scenario: str, path: Path, *, forks: Forks | None = None, hash_seed: str = "random", **arguments: Any
+        self, scenario: str, path: Path, *, forks: Processes | None = None, hash_seed: str = "random", **arguments: Any
     ) -> None:
         encoded = json.dumps({"path": str(path), **arguments})
         may_fork = scenario in FORKED_SCENARIOS and hash_seed == "random"
@@ -97,13 +98,15 @@ class Peer:
             assert stream is not None
             with contextlib.suppress(OSError):
                 stream.close()
+        if isinstance(self._process, _ForkedProcess):
+            self._process.release()
 
 
 @contextlib.contextmanager
-def fork_server() -> Iterator[Forks | None]:
+def fork_server() -> Iterator[Processes | None]:
     """On Linux, provide the `forks` of a `Peer`. A new interpreter takes longer to start than most tests to run."""
     if sys.platform == "linux":
-        with contextlib.closing(Forks(str(Path(__file__).with_name("peer_fork.py")))) as forks:
+        with ForkServer() as forks:
             yield forks
     else:
         yield None
@@ -112,24 +115,27 @@ def fork_server() -> Iterator[Forks | None]:
 class _ForkedProcess:
     """A child of the fork server, with the members of `Popen` that `Peer` uses."""
 
-    def __init__(self, forks: Forks, scenario: str, arguments: str) -> None:
+    def __init__(self, forks: Processes, scenario: str, arguments: str) -> None:
         self._forks = forks
         with tempfile.TemporaryDirectory() as directory:
             commands = Path(directory, "commands")
             messages = Path(directory, "messages")
             os.mkfifo(commands)
             os.mkfifo(messages)
-            self.pid = forks.start(scenario, arguments, str(commands), str(messages))
+            self._child = forks.start(run_with_pipes, scenario, arguments, commands, messages)
+            self.pid = self._child.pid
             # Each call waits until the child opens the other end.
             self.stdin = commands.open("w")
             self.stdout = messages.open()
 
     def poll(self) -> int | None:
-        return self._forks.exit_code(self.pid)
+        return self._child.poll()
 
     def send_signal(self, number: signal.Signals) -> None:
-        if self.poll() is None:
-            os.kill(self.pid, number)
+        self._child.send_signal(number)
 
     def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
+        self._child.kill()
+
+    def release(self) -> None:
+        self._forks.release(self._child)

@@ -510,5 +510,20 @@ SCENARIOS: dict[str, Callable[..., None]] = {
     "consume": consume,
 }
 
+
+def run_with_pipes(scenario: str, arguments: str, commands: Path, messages: Path) -> None:
+    """Run a scenario in a child of the fork server, with two named pipes as its standard input and output."""
+    for path, flags, standard in ((commands, os.O_RDONLY, 0), (messages, os.O_WRONLY, 1)):
+        descriptor = os.open(path, flags)
+        os.dup2(descriptor, standard)
+        os.close(descriptor)
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # The fork server ignores it.
+    try:
+        SCENARIOS[scenario](**json.loads(arguments))
+    except Exception:
+        traceback.print_exc()  # as a new interpreter would
+        raise
+
+
 if __name__ == "__main__":
     SCENARIOS[sys.argv[1]](**json.loads(sys.argv[2]))

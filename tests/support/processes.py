@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 TIMEOUT_SECONDS = 60.0  # A child that sends nothing for this long is considered hung.
 REQUEST_BYTES_MAX = 1 << 16
-KILLED = -signal.SIGKILL
+KILLED = -9  # Windows imports this module too, and has no `signal.SIGKILL`.
 
 
 class ChildError(AssertionError):
@@ -60,11 +60,20 @@ class Process(Generic[T]):
             self._read_message()
         return self.exit_code is not None
 
+    def poll(self) -> int | None:
+        """Return the child's exit code, or `None` while it runs."""
+        self.exits_within(0)
+        return self.exit_code
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal, unless the child has exited."""
+        if self.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
     def kill(self) -> int:
         """Kill the child and return its exit code, which is `KILLED` unless it had already exited."""
-        if not self.exits_within(0):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self.pid, signal.SIGKILL)
+        self.send_signal(signal.SIGKILL)
         return self.wait()
 
     def stop(self) -> None:

@@ -48,6 +48,7 @@ def main(directory: str, location: str, api: str, handler: str) -> None:
         if line.event == "recovery_stopped":
             Path(directory, "stopped").touch()
 
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # The fork server ignores it.
     options = {"grace": GRACE_SECONDS, "logger": RecordingLogger(note_stop)}
     try:
         if api == "async":

@@ -1,6 +1,5 @@
 """Three processes race to execute transfers. One is killed in each round, and every request is retried."""
 
-import contextlib
 import random
 import uuid
 from collections import Counter, defaultdict
@@ -11,13 +10,9 @@ import pytest
 
 import journal
 from journal import Committed, Journal, Reducer, Refused, Transaction
-from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
-
-with contextlib.suppress(ImportError):
-    import_postgres("store")  # The fork server imports this module, which saves each worker the import of psycopg.
 
 pytestmark = pytest.mark.slow
 

@@ -12,16 +12,12 @@ import pytest
 
 import journal
 from journal import Committed, Intent, NotPerformed, Retry, errors
-from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import KILLED, Process, Processes, crash, send_to_parent
 from tests.support.provider import FileProvider
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until
-
-with contextlib.suppress(ImportError):
-    import_postgres("store")  # The fork server imports this module, which saves each worker the import of psycopg.
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -1,10 +1,8 @@
 """Signals, a cancellation and `close` end the sleep of `recover`, which would otherwise last an hour."""
 
-import contextlib
-import os
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -12,18 +10,12 @@ import pytest
 import journal
 from journal import Intent
 from tests.faults.crash import sleeper
-from tests.support.forks import Forks
 from tests.support.platforms import needs_fork
+from tests.support.processes import Processes
 from tests.support.stubs import Stub, unused
 from tests.support.threads import wait_until
 
 pytestmark = needs_fork
-
-
-@pytest.fixture(scope="module")
-def sleepers() -> Iterator[Forks]:
-    with contextlib.closing(Forks(sleeper.__file__)) as forks:
-        yield forks
 
 
 @pytest.mark.parametrize(
@@ -43,7 +35,7 @@ def sleepers() -> Iterator[Forks]:
 )
 def test_sleep_ends_and_the_next_call_continues(
     *,
-    sleepers: Forks,
+    processes: Processes,
     new_journal_location: Callable[[], str],
     tmp_path: Path,
     api: str,
@@ -55,21 +47,21 @@ def test_sleep_ends_and_the_next_call_continues(
     with journal.open(location, grace=sleeper.GRACE_SECONDS) as j:
         event = j.append("orders", {}, op_id="1")
         assert j.recover("payments", intents=sleeper.charges).stopped
-    pid = sleepers.start(str(tmp_path), location, api, handler)
+    process = processes.start(sleeper.main, str(tmp_path), location, api, handler)
     wait_until((tmp_path / "stopped").exists)
     time.sleep(0.2)  # Nothing shows that the sleep has begun. A signal just before it must end the call too.
-    assert sleepers.exit_code(pid) is None
+    assert process.poll() is None
 
     signalled_at = time.monotonic()
-    os.kill(pid, signal.Signals[signal_name])
-    wait_until(lambda: sleepers.exit_code(pid) is not None)
+    process.send_signal(signal.Signals[signal_name])
+    exit_code = process.wait()
     print(f"the process ended after {time.monotonic() - signalled_at:.3f} s")
 
     if errors:
-        assert sleepers.exit_code(pid) == 0
+        assert exit_code == 0
         assert (tmp_path / "raised").read_text() in errors
     else:
-        assert sleepers.exit_code(pid) == -signal.SIGTERM
+        assert exit_code == -signal.SIGTERM
     with journal.open(location, clock=lambda: time.time_ns() + 2 * sleeper.GRACE_SECONDS * 10**9) as j:
         assert j.cursor("payments") == 0
         settled = j.recover("payments", intents=lambda _: [Intent("charge", run=unused(), reconcile=Stub("paid"))])

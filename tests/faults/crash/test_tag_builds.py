@@ -12,12 +12,8 @@ import pytest
 import journal
 from journal import Journal, Tag
 from journal._core.log.tags import building
-from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.support.processes import KILLED, Processes
-
-with contextlib.suppress(ImportError):
-    import_postgres("store")  # The fork server imports this module, which saves each child the import of psycopg.
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,6 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.chaos.faults import Faults, Server
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
@@ -21,9 +20,6 @@ from tests.support.network import Stall
 from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.support.tag_examples import EXAMPLES, OPTIONS, Request, delay_commits, remove_tag_guards
 from tests.support.threads import wait_for, wait_until
-
-with contextlib.suppress(ImportError):
-    import_postgres("store")  # The fork server imports this module, which saves each client the import of psycopg.
 
 pytestmark = pytest.mark.slow
 

@@ -1,7 +1,5 @@
 """Kills random processes of the service, and then finishes and checks their work."""
 
-import contextlib
-import os
 import random
 import signal
 import time
@@ -14,7 +12,7 @@ from journal import Journal
 from tests.faults.forgetting import checks, service
 from tests.faults.forgetting.evidence import Evidence
 from tests.faults.forgetting.service import ACTIONS, LONG_STREAMS, ORDER_PREFIX, ORDERS, PERIOD, Service, open_journal
-from tests.support.forks import Forks
+from tests.support.processes import KILLED, ForkServer, Process, Processes
 from tests.support.threads import wait_until
 
 ROLES = (*2 * ("append", "read_slowly", "forget"), "consume", "recover", "recover_slowly", "rewind", "compact")
@@ -37,8 +35,10 @@ TIMEOUT_SECONDS = 120
 class Supervisor:
     """Keeps one process running for each entry of `ROLES`."""
 
-    def __init__(self, forks: Forks, start: Callable[[str], int], evidence: Evidence, rng: random.Random) -> None:
-        self._forks = forks
+    def __init__(
+        self, processes: Processes, start: Callable[[str], Process[None]], evidence: Evidence, rng: random.Random
+    ) -> None:
+        self._processes = processes
         self._start = start
         self._evidence = evidence
         self._rng = rng
@@ -56,8 +56,7 @@ class Supervisor:
             if self._rng.choice([True, False]):
                 self._evidence.kill_marker(self._rng.choice(CRASH_POINTS)).touch()
             else:
-                with contextlib.suppress(ProcessLookupError):  # It has just killed itself.
-                    os.kill(self._rng.choice(list(self._roles)), signal.SIGKILL)
+                self._rng.choice(list(self._roles)).send_signal(signal.SIGKILL)
             time.sleep(self._rng.uniform(0, 2 * KILL_INTERVAL_SECONDS))
             self._replace_killed()
 
@@ -74,11 +73,11 @@ class Supervisor:
         self._replace_killed()
 
     def _replace_killed(self) -> None:
-        for pid, role in list(self._roles.items()):
-            code = self._forks.exit_code(pid)
-            if code is not None:
-                assert code == -signal.SIGKILL, f"the process for {role} has failed"
-                del self._roles[pid]
+        for process, role in list(self._roles.items()):
+            if process.poll() is not None:
+                assert process.exit_code == KILLED, process.value()
+                self._processes.release(process)
+                del self._roles[process]
                 self._roles[self._start(role)] = role
                 self._evidence.counters.add("kills")
 
@@ -124,12 +123,12 @@ def run(
         for name in ACTIONS:
             j.save_cursor(name, 0)
 
-    with contextlib.closing(Forks(service.__file__)) as forks:
+    with ForkServer() as processes:
 
-        def start(role: str) -> int:
-            return forks.start(str(directory), location, role, rng.getrandbits(32), bug)
+        def start(role: str) -> Process[None]:
+            return processes.start(service.main, str(directory), location, role, rng.getrandbits(32), bug)
 
-        supervisor = Supervisor(forks, start, evidence, rng)
+        supervisor = Supervisor(processes, start, evidence, rng)
         before_failover: Counter[str] = Counter()
         if fail_over:
             supervisor.kill_until(kills // 2)

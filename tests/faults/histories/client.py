@@ -1,6 +1,5 @@
 """A process that makes random calls, follows the journal, and records every result."""
 
-import contextlib
 import random
 import time
 import uuid
@@ -12,7 +11,6 @@ from typing import Any, NamedTuple, cast
 import journal
 from journal import Reducer, SequenceConflictError, Transaction
 from journal._runtime import state_cache
-from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
 from tests.faults.histories.history import (
     Call,
@@ -30,9 +28,6 @@ from tests.support.async_adapter import AsyncFacade
 from tests.support.lines import append_line
 from tests.support.processes import receive_from_parent, send_to_parent
 from tests.support.threads import BackgroundCall
-
-with contextlib.suppress(ImportError):
-    import_postgres("store")  # The fork server imports this module, which saves each client the import of psycopg.
 
 ROUND_CALLS = 8  # for each thread
 LAST_WRITE_ID = "last"

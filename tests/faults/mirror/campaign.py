@@ -1,8 +1,6 @@
 """Supervises the processes of a service, injects the faults, and checks the journal and the provider."""
 
-import contextlib
 import itertools
-import os
 import random
 import shutil
 import signal
@@ -18,7 +16,7 @@ from tests.faults.mirror.site import PROCESSES, Site
 from tests.faults.webhooks.campaign import generate
 from tests.faults.webhooks.service import Webhook, requests_of
 from tests.support import cli
-from tests.support.forks import Forks
+from tests.support.processes import KILLED, ForkServer, Process, Processes
 
 # The moments of the faults, which are used in turn.
 KILLS = ("after-frame", "random", "mid-frame", "random", "after-request", "random", "before-request")
@@ -34,21 +32,21 @@ def generate_large() -> list[Webhook]:
 
 
 class Campaign:
-    def __init__(self, site: Site, forks: Forks, service_name: str, seed: int, bug: str | None) -> None:
+    def __init__(self, site: Site, processes: Processes, service_name: str, seed: int, bug: str | None) -> None:
         self._site = site
-        self._forks = forks
+        self._processes = processes
         self._service_name = service_name
         self._rng = random.Random(seed)
         self._bug = bug
-        self._pids: dict[int, int] = {}
+        self._running: dict[int, Process[None]] = {}
 
     def kill_one(self, moment: str) -> None:
         working_slots = self._resume()
         if moment == "random":
-            os.kill(self._pids[self._rng.choice(working_slots)], signal.SIGKILL)
+            self._running[self._rng.choice(working_slots)].kill()
         else:
             crash_points.arm(self._site.directory, moment)
-        self._wait(lambda: len(self._pids) < PROCESSES)
+        self._wait(lambda: len(self._running) < PROCESSES)
         self._site.counters.add("kills")
 
     def lose_journal(self, moment: str) -> None:
@@ -64,8 +62,8 @@ class Campaign:
         elif moment == "random":
             self._kill_all()
         else:
-            crash_points.arm(site.directory, moment, self._pids.values())
-            self._wait(lambda: not self._pids)
+            crash_points.arm(site.directory, moment, [process.pid for process in self._running.values()])
+            self._wait(lambda: not self._running)
         if site.journal.exists():
             shutil.rmtree(site.journal)
         if not read_last_mark(str(site.mirror)).has_base:
@@ -78,7 +76,7 @@ class Campaign:
     def finish(self) -> None:
         self._resume()
         self._site.end_marker.touch()
-        self._wait(lambda: not self._pids)
+        self._wait(lambda: not self._running)
 
     def _roll_back_mirror(self) -> None:
         """Replace the mirror with a copy that lacks the last few commits."""
@@ -94,27 +92,29 @@ class Campaign:
     def _resume(self) -> list[int]:
         """Replace the killed processes, and wait for progress. Return the slots that have stored a webhook."""
         earlier = acknowledged(self._site)
-        for slot in set(range(PROCESSES)) - self._pids.keys():
-            self._pids[slot] = self._forks.start(str(self._site.directory), self._service_name, slot, self._bug)
+        for slot in set(range(PROCESSES)) - self._running.keys():
+            self._running[slot] = self._processes.start(
+                service.main, str(self._site.directory), self._service_name, slot, self._bug
+            )
         self._wait(lambda: acknowledged(self._site) != earlier)
         time.sleep(self._rng.uniform(0, DELAY_SECONDS_MAX))
         return [slot for slot, count in enumerate(acknowledged(self._site)) if count > earlier[slot]]
 
     def _kill_all(self) -> None:
-        for pid in self._pids.values():
-            os.kill(pid, signal.SIGKILL)
-        self._wait(lambda: not self._pids)
+        for process in self._running.values():
+            process.send_signal(signal.SIGKILL)
+        self._wait(lambda: not self._running)
 
     def _wait(self, is_done: Callable[[], bool]) -> None:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while not is_done():
             assert time.monotonic() < deadline, f"stuck: {cli.run('status', self._site.journal).output}"
             time.sleep(POLL_SECONDS)
-            for slot, pid in list(self._pids.items()):
-                code = self._forks.exit_code(pid)
-                if code is not None:
-                    assert code in (0, -signal.SIGKILL), "a process has failed"
-                    del self._pids[slot]
+            for slot, process in list(self._running.items()):
+                if process.poll() is not None:
+                    assert process.exit_code in (0, KILLED), process.value()
+                    self._processes.release(process)
+                    del self._running[slot]
 
 
 def acknowledged(site: Site) -> list[int]:
@@ -171,8 +171,8 @@ def run(
     random.Random(seed).shuffle(faults)
     kill_moments = itertools.cycle(KILLS)
     loss_moments = itertools.cycle(LOSSES)
-    with contextlib.closing(Forks(service.__file__)) as forks:
-        campaign = Campaign(site, forks, service_name, seed, bug)
+    with ForkServer() as processes:
+        campaign = Campaign(site, processes, service_name, seed, bug)
         for fault in faults:
             if fault == "kill":
                 campaign.kill_one(next(kill_moments))

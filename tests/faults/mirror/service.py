@@ -1,7 +1,6 @@
 """A process that stores its share of the webhooks, reads those of the others, and runs their effects."""
 
 import contextlib
-import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
@@ -116,12 +115,6 @@ def serve_with_app(site: Site, slot: int) -> None:
 SERVICES = {"recover": serve_with_recover, "app": serve_with_app}
 
 
-def preload() -> None:
-    """Import the modules that the first `open` needs, which would otherwise take most of each process's life."""
-    with tempfile.TemporaryDirectory() as directory:
-        journal.open(directory, state=LATEST_WEBHOOKS, logger=RecordingLogger()).close()
-
-
 def main(directory: str, service: str, slot: int, bug: str | None) -> None:
     site = Site(Path(directory))
     probes.install(site, bug)
@@ -130,7 +123,3 @@ def main(directory: str, service: str, slot: int, bug: str | None) -> None:
     except (JournalError, FileNotFoundError):
         if site.journal.exists():
             raise
-
-
-if __name__ == "<run_path>":  # in the parent that `Forks` starts
-    preload()

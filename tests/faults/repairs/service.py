@@ -6,8 +6,6 @@ import time
 from functools import partial
 from typing import Any, NamedTuple
 
-import psycopg  # noqa: F401 - the fork server then imports it once for all processes
-
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry, current_attempt
 from tests.faults.repairs.model import Answer, Kind

@@ -3,9 +3,7 @@
 import contextlib
 import itertools
 import json
-import os
 import random
-import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -15,10 +13,10 @@ import journal
 from tests.faults.postgres.audit import wait_for_row
 from tests.faults.webhooks import service
 from tests.faults.webhooks.service import CURSOR, POLL_SECONDS, PROCESSES, Webhook, read_ledger, requests_of
-from tests.support.forks import Forks
 from tests.support.lines import read_lines
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.processes import KILLED, ForkServer, Process, Processes
 
 KILLS = ("before-request", "after-request", "random", "after-append", "after-acknowledgement", "random")
 TIMEOUT_SECONDS = 120
@@ -73,24 +71,24 @@ def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
 class Campaign:
     """The sender, and the supervisor of the processes."""
 
-    def __init__(self, directory: Path, location: str, forks: Forks, consumers: int) -> None:
+    def __init__(self, directory: Path, location: str, processes: Processes, consumers: int) -> None:
         self._consumers = consumers
         self._directory = directory
         self._location = location
-        self._forks = forks
+        self._processes = processes
         self._sent = 0
         self._requests: set[str] = set()
         self.kills = 0
         self.clean_stops = 0
         (directory / "ledger").touch()
-        self._pids = {slot: self._start(slot) for slot in range(PROCESSES)}
+        self._running = {slot: self._start(slot) for slot in range(PROCESSES)}
 
     def kill_during(self, batch: list[Webhook], point: str, rng: random.Random) -> None:
         kills_before = self.kills
         if point == "random":
             self._send(batch)
             time.sleep(rng.uniform(0, 3 * POLL_SECONDS))
-            os.kill(self._pids[rng.randrange(PROCESSES)], signal.SIGKILL)
+            self._running[rng.randrange(PROCESSES)].kill()
         else:
             (self._directory / point).touch()
             self._send(batch)
@@ -125,10 +123,10 @@ class Campaign:
     def finish(self) -> None:
         for _ in range(PROCESSES):
             self._publish(None)
-        self._supervise(lambda: not self._pids)
+        self._supervise(lambda: not self._running)
 
-    def _start(self, slot: int) -> int:
-        return self._forks.start(str(self._directory), self._location, slot, self._consumers)
+    def _start(self, slot: int) -> Process[bool]:
+        return self._processes.start(service.main, str(self._directory), self._location, slot, self._consumers)
 
     def _send(self, batch: list[Webhook]) -> None:
         for webhook in batch:
@@ -150,17 +148,18 @@ class Campaign:
         while not is_done():
             assert time.monotonic() < deadline, f"stuck; missing: {self._requests - set(read_ledger(self._directory))}"
             time.sleep(2 * POLL_SECONDS)
-            for slot, pid in list(self._pids.items()):
-                code = self._forks.exit_code(pid)
-                if code == -signal.SIGKILL:
+            for slot, process in list(self._running.items()):
+                if process.poll() is None:
+                    continue
+                self._processes.release(process)
+                if process.exit_code == KILLED:
                     self.kills += 1
-                    self._pids[slot] = self._start(slot)
-                elif code == service.EXIT_STOPPED:
+                    self._running[slot] = self._start(slot)
+                elif process.value():  # SIGTERM has stopped it.
                     self.clean_stops += 1
-                    self._pids[slot] = self._start(slot)
-                elif code is not None:
-                    assert code == 0, "a process has failed"
-                    del self._pids[slot]
+                    self._running[slot] = self._start(slot)
+                else:
+                    del self._running[slot]
 
 
 def check(directory: Path, location: str, webhooks: list[Webhook]) -> None:
@@ -189,8 +188,8 @@ def run(
     rng = random.Random(seed)
     faults = 2 * kills
     batches = iter(split(webhooks, faults + 1 if fail_over else faults))
-    with contextlib.closing(Forks(service.__file__)) as forks:
-        campaign = Campaign(directory, location, forks, consumers)
+    with ForkServer() as processes:
+        campaign = Campaign(directory, location, processes, consumers)
         for number in range(kills):
             if fail_over and number == kills // 2:
                 campaign.fail_over_during(next(batches), fail_over)

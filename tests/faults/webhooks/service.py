@@ -30,7 +30,6 @@ POLL_SECONDS = 0.02
 SLOW_REQUEST_SECONDS = 0.1
 # Calls of `recover` use these in turn. The last one leaves time to sleep through a grace period.
 TIMEOUTS = (0.001, 0.05, None)
-EXIT_STOPPED = 3
 
 
 def requests_of(webhook: Webhook) -> list[str]:
@@ -151,8 +150,8 @@ class Service:
         return True
 
 
-def main(directory: str, location: str, slot: int, consumers: int) -> None:
+def main(directory: str, location: str, slot: int, consumers: int) -> bool:
+    """Return whether SIGTERM has stopped the service."""
     service = Service(Path(directory))
     service.serve(location, slot, has_consumer=slot < consumers)
-    if service.is_stopping:
-        raise SystemExit(EXIT_STOPPED)
+    return service.is_stopping
