@@ -23,6 +23,7 @@ from typing import Any
 import pytest
 
 import journal
+from tests.support.threads import wait_until
 
 ROOT_VARIABLE = "JOURNAL_TEST_CLUSTERS"
 INSTALL = "apt-get install postgresql pgbouncer; pip install '.[postgres]'"
@@ -87,6 +88,19 @@ def sql(url: str, statement: str, *parameters: object) -> list[tuple[Any, ...]]:
     with connect(url, autocommit=True) as connection:
         cursor = connection.execute(statement, parameters or None)
         return list(cursor) if cursor.description else []
+
+
+def wait_for_row(url: str, query: str) -> Any:
+    """Return the first row of a query, once the server is up and there is one."""
+    import psycopg
+
+    def rows() -> Any:
+        try:
+            return sql(url, query)
+        except psycopg.OperationalError:
+            return None
+
+    return wait_until(rows, is_expensive=True)[0]
 
 
 @contextlib.contextmanager

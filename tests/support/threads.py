@@ -89,11 +89,13 @@ def wait_for(event: threading.Event) -> None:
     assert event.wait(TIMEOUT_SECONDS), "timed out waiting for an event"
 
 
-def wait_until(condition: Callable[[], object]) -> None:
+def wait_until(condition: Callable[[], object], *, is_expensive: bool = False) -> Any:
+    """Return the first true result of a condition. Check an expensive one less often, so that it starves no worker."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
+    while not (result := condition()):
         assert time.monotonic() < deadline, "the condition did not become true"
-        time.sleep(0.002)
+        time.sleep(0.1 if is_expensive else 0.002)
+    return result
 
 
 class BlockingStub:

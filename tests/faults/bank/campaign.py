@@ -21,9 +21,8 @@ from journal.admin import Admin
 from tests.faults.bank import checks
 from tests.faults.chaos.faults import Faults, Server
 from tests.faults.chaos.service import SILENCE
-from tests.faults.postgres.audit import eventually
 from tests.support.examples import TIMEOUT_SECONDS, Example, SharedClock
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 KILL_POINTS = (
     "after-receipt",
@@ -184,8 +183,9 @@ class Bank(Example):
         self._replace(self.workers[-1], "old")
 
         admin = Admin(self.app.journal)
-        eventually(
-            lambda: {each.name for each in admin.status().cursors if "Donated" in (each.error or "")} == set(CURSORS)
+        wait_until(
+            lambda: {each.name for each in admin.status().cursors if "Donated" in (each.error or "")} == set(CURSORS),
+            is_expensive=True,
         )
         self._wait_for_transfers(5)
         cursors = admin.status().cursors
@@ -206,7 +206,7 @@ class Bank(Example):
 
     def _wait_for_transfers(self, count: int) -> None:
         total = len(self._acknowledged) + count
-        eventually(lambda: len(self._acknowledged) >= total)
+        wait_until(lambda: len(self._acknowledged) >= total, is_expensive=True)
 
     def check(self) -> str:
         """Stop the clients, let the bank finish its work, check the outcome, and return a summary."""
@@ -214,7 +214,9 @@ class Bank(Example):
         for client in self._clients:
             client.result()
         self._catch_up()
-        eventually(lambda: all(job.status in ("completed", "failed", "parked") for job in self.app.jobs()))
+        wait_until(
+            lambda: all(job.status in ("completed", "failed", "parked") for job in self.app.jobs()), is_expensive=True
+        )
         assert all(worker.is_alive() for worker in self.workers)
         j = self.app.journal
         checks.check_money(j, DEPOSIT_CENTS * len(self._accounts))
@@ -226,7 +228,7 @@ class Bank(Example):
         jobs = checks.check_jobs(self.app)
         interrupted = self._faults["kills"] + self._faults["freezes"] + self._faults["failovers"] * len(self.workers)
         mails = checks.check_mails(self.app, [subject for _, subject in self.providers.mails], SLOTS * interrupted)
-        eventually(lambda: not any(each.error for each in Admin(j).status().cursors))
+        wait_until(lambda: not any(each.error for each in Admin(j).status().cursors), is_expensive=True)
         faults = ", ".join(f"{count} {kind}" for kind, count in self._faults.items())
         return f"{faults}; {len(self._acknowledged)} transfers, {jobs} jobs; {mails}"
 
@@ -265,7 +267,7 @@ class Bank(Example):
         def stopped() -> list[BaseProcess]:
             return [worker for worker in self.workers if psutil.Process(worker.pid).status() == psutil.STATUS_STOPPED]
 
-        eventually(stopped)
+        wait_until(stopped, is_expensive=True)
         return stopped()[0]
 
     def _query_statements(self) -> None:

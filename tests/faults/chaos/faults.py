@@ -15,9 +15,8 @@ from typing import Final
 
 import journal
 from tests.faults.chaos.service import SILENCE, Site, work
-from tests.faults.postgres.audit import wait_for_row
 from tests.support.network import Proxy
-from tests.support.postgres import Cluster, sql
+from tests.support.postgres import Cluster, sql, wait_for_row
 from tests.support.processes import KILLED, Processes
 
 DURATION_SECONDS_MAX: Final = 2.5 * SILENCE

@@ -11,8 +11,8 @@ from tests.faults.chaos.bugs import BUGS, LONG_BUGS
 from tests.faults.chaos.campaign import Campaign
 from tests.faults.chaos.notices import Notices
 from tests.faults.chaos.purchases import ORDERS, Placed
-from tests.faults.postgres.audit import eventually
 from tests.support.processes import Processes
+from tests.support.threads import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -42,7 +42,7 @@ def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
             return campaign.client.notices.count_read_on() > 0
 
     with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, only_consumes=True, workers=1, load=0) as campaign:
-        eventually(has_read_on)
+        wait_until(has_read_on, is_expensive=True)
         campaign.workers[0].kill()
         assert campaign.finish() == []
 
@@ -50,7 +50,7 @@ def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
 def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processes: Processes, tmp_path: Path) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1, workers=4, load=0) as campaign:
         campaign.inject_faults(5, [[worker.kill] for worker in campaign.workers])
-        eventually(lambda: len(campaign.client.jobs) >= 4)
+        wait_until(lambda: len(campaign.client.jobs) >= 4, is_expensive=True)
         assert campaign.finish() == []
 
 
@@ -58,7 +58,9 @@ def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processe
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bug_is_found(processes: Processes, tmp_path: Path, bug: str) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1, bug=bug) as campaign:
-        eventually(lambda: any(BUGS[bug].violation in violation for violation in campaign.violations()))
+        wait_until(
+            lambda: any(BUGS[bug].violation in violation for violation in campaign.violations()), is_expensive=True
+        )
 
 
 @pytest.mark.slow(nightly=True)
@@ -74,7 +76,7 @@ def test_planted_bug_is_found_in_the_notices(
         return any(LONG_BUGS[bug].violation in violation for violation in campaign.violations())
 
     with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, load=0, bug=bug) as campaign:
-        eventually(append_and_check)
+        wait_until(append_and_check, is_expensive=True)
 
 
 @pytest.mark.slow(nightly=True)

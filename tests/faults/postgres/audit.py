@@ -2,12 +2,9 @@
 
 import os
 import threading
-import time
 from collections.abc import Callable, Iterable
-from typing import Any
 
 import journal
-from tests.support.postgres import sql
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
@@ -49,25 +46,3 @@ class Audit:
         self._stopped.set()
         self._journal.close()
         self._tail.join()
-
-
-def eventually(condition: Callable[[], Any]) -> Any:
-    """Return the first true result of a condition that is too expensive for `wait_until`."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition did not become true"
-        time.sleep(0.1)
-    return result
-
-
-def wait_for_row(url: str, query: str) -> Any:
-    """Return the first row of a query, once the server is up and there is one."""
-    import psycopg
-
-    def rows() -> Any:
-        try:
-            return sql(url, query)
-        except psycopg.OperationalError:
-            return None
-
-    return eventually(rows)[0]

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 import journal
-from tests.faults.postgres.audit import Audit, Open, Restore, wait_for_row
+from tests.faults.postgres.audit import Audit, Open, Restore
 from tests.support.network import Proxy
-from tests.support.postgres import Cluster, run, sql
+from tests.support.postgres import Cluster, run, sql, wait_for_row
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS
 

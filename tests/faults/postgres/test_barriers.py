@@ -20,10 +20,10 @@ from journal._format.records import CursorRow, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
 from journal.errors import JournalUnavailableError
-from tests.faults.postgres.audit import IS_FULL, Open, wait_for_row
+from tests.faults.postgres.audit import IS_FULL, Open
 from tests.support.journals import leave_open, sum_reducer
 from tests.support.network import Proxy, Stall
-from tests.support.postgres import Cluster, connect, sql
+from tests.support.postgres import Cluster, connect, sql, wait_for_row
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until

@@ -14,7 +14,7 @@ from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from journal.testing import ManualClock
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import IS_FULL, Audit, Open, eventually
+from tests.faults.postgres.audit import IS_FULL, Audit, Open
 from tests.support.journals import leave_open, phases, sum_reducer
 from tests.support.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.postgres import Cluster, connect, sql
@@ -38,7 +38,7 @@ def test_interrupted_commit_is_applied_once_and_blocks_no_other_host(
         call = BackgroundCall(lambda: provider.effect(j, key))
         wait_for(stall.reached)
         if message == "request" and offset in range(-SYNC_BYTES, 0):  # The server commits without the Sync message.
-            eventually(lambda: len(other.history(key)) > skip)
+            wait_until(lambda: len(other.history(key)) > skip, is_expensive=True)
         other.append("s", 1, op_id=key)
         if fault == "cut":
             cut(stall.client, stall.server)

@@ -22,7 +22,6 @@ from tests.support.restores import confirm_despite_gaps
 from tests.support.service import BY
 from tests.support.threads import wait_until
 
-POLL_SECONDS = 0.1
 OPPOSITES = {"ship": "refund", "refund": "ship"}
 
 
@@ -50,13 +49,13 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
     with contextlib.closing(shop.app) as app:
         # The standby gets refused shipments and some unfinished jobs, and nothing after that.
         shop.request(refused)
-        poll(lambda: {("ship", order.id) for order in refused} <= set(provider.attempts()))
+        wait_until(lambda: {("ship", order.id) for order in refused} <= set(provider.attempts()), is_expensive=True)
         shop.request(early)
         fail_over = copy_server("replica")
         provider.set_stock(refused, "sold out")
-        poll(lambda: have_ended(provider, refused))
+        wait_until(lambda: have_ended(provider, refused), is_expensive=True)
         shop.request(late[:18])
-        poll(lambda: have_ended(provider, late[:9]))
+        wait_until(lambda: have_ended(provider, late[:9]), is_expensive=True)
         shop.request(late[18:])
 
         cluster.stop()
@@ -66,7 +65,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         fail_over()
         orders += new
         shop.request(orders)
-        poll(lambda: has_jobs(app, orders) and all(map(is_at_rest, app.jobs())))
+        wait_until(lambda: has_jobs(app, orders) and all(map(is_at_rest, app.jobs())), is_expensive=True)
         assert (provider.attempts(after=crashed_at), provider.lookups()) == ([], [])
 
         client_log = tmp_path / "client.log"
@@ -74,7 +73,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         missing = confirm_despite_gaps(app.journal, [*logs, client_log])
         assert missing < 1_000  # Only commits whose replies were lost count, and not the jump of the positions.
         decisions: Counter[str] = Counter()
-        poll(lambda: operate(app, provider, decisions) and have_ended(provider, orders))
+        wait_until(lambda: operate(app, provider, decisions) and have_ended(provider, orders), is_expensive=True)
         assert list(app.journal.verify()) == []
 
     for worker in workers:
@@ -87,16 +86,6 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         endings = deliveries["ship", order.id] + deliveries["refund", order.id]
         assert (deliveries["charge", order.id], endings) == (charges, 1), order
     assert decisions["declined"] > 0  # Otherwise no job has tried to take another path.
-
-
-def poll(condition: Callable[[], object]) -> None:
-    """Wait for a condition, and leave the processor to the workers."""
-
-    def check() -> object:
-        time.sleep(POLL_SECONDS)
-        return condition()
-
-    wait_until(check)
 
 
 def have_ended(provider: Provider, orders: list[Order]) -> bool:

@@ -13,9 +13,9 @@ import pytest
 from journal import App, Journal
 from journal._runtime.handle import import_postgres
 from journal.app.worker import dispatcher, services
-from tests.faults.postgres.audit import Open, eventually, wait_for_row
+from tests.faults.postgres.audit import Open
 from tests.support.network import Proxy, pgbouncer
-from tests.support.postgres import Cluster, connect, sql
+from tests.support.postgres import Cluster, connect, sql, wait_for_row
 from tests.support.threads import BackgroundCall, wait_until
 
 LISTENERS = "SELECT pid FROM pg_stat_activity WHERE query LIKE 'LISTEN%' AND state = 'idle'"
@@ -114,7 +114,7 @@ def test_notices_start_the_work_of_a_worker_that_does_not_poll(
             client.give_work(worker, name)
 
     assert not is_listener_alive()
-    eventually(lambda: not sql(cluster.url, LISTENERS))
+    wait_until(lambda: not sql(cluster.url, LISTENERS), is_expensive=True)
 
 
 def test_worker_polls_while_its_listener_is_cut_or_hangs_and_then_listens_again(
@@ -234,7 +234,7 @@ def test_listener_disconnects_in_a_flood(
 
     with worker.app.worker():
         (pid,) = wait_for_row(cluster.url, LISTENERS)
-        eventually(has_disconnected)
+        wait_until(has_disconnected, is_expensive=True)
         client.give_work(worker, "a")
 
 
@@ -273,7 +273,7 @@ def missing_standby(cluster: Cluster) -> Iterator[None]:
     try:
         while True:  # The setting takes effect a moment later.
             probe = BackgroundCall(lambda: sql(cluster.url, "SELECT barrier()"))
-            eventually(lambda: probe.is_done or sql(cluster.url, AWAITING_STANDBY))  # noqa: B023 - called at once
+            wait_until(lambda: probe.is_done or sql(cluster.url, AWAITING_STANDBY), is_expensive=True)  # noqa: B023 - called at once
             if not probe.is_done:
                 break
         yield

@@ -12,11 +12,12 @@ from unittest import mock
 import journal
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
-from tests.faults.postgres.audit import IS_FULL, eventually
+from tests.faults.postgres.audit import IS_FULL
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider
+from tests.support.threads import wait_until
 
 HOSTS, SLOTS = 3, 8
 OUTAGE_SECONDS, SILENCE_SECONDS = (60, 20) if IS_FULL else (4, 2)
@@ -73,7 +74,7 @@ def test_outage_with_effects_in_progress_needs_no_operator(
         time.sleep(1.1 * SILENCE_SECONDS)
         for worker in workers:
             worker.send("end the odd mails")
-        eventually(lambda: all(job.info().status == "completed" for job in jobs))
+        wait_until(lambda: all(job.info().status == "completed" for job in jobs), is_expensive=True)
         for worker in workers:
             worker.send("stop")
             worker.value()

@@ -15,18 +15,18 @@ from journal import Accepted, Journal
 from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Audit, Open, eventually
+from tests.faults.postgres.audit import Audit, Open
 from tests.faults.powerloss.commands import WALLETS, pay
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
-from tests.support.threads import BackgroundCall, BlockingStub
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 
 def wait_for_log(cluster: Cluster, text: str) -> None:
-    eventually(lambda: text in (cluster.directory / "server.log").read_text())
+    wait_until(lambda: text in (cluster.directory / "server.log").read_text(), is_expensive=True)
 
 
 def test_handles_share_keys_under_unusual_defaults(

@@ -14,11 +14,10 @@ import pytest
 
 import journal
 from journal._runtime.handle import import_postgres
-from tests.faults.postgres.audit import wait_for_row
 from tests.support.cli import run, run_json
 from tests.support.golden import DATA
 from tests.support.network import pgbouncer
-from tests.support.postgres import Cluster, connect, sql, with_schema
+from tests.support.postgres import Cluster, connect, sql, wait_for_row, with_schema
 from tests.support.provider import FileProvider
 from tests.support.releases import Fixture, load_dump
 from tests.support.threads import wait_until

@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import journal
-from tests.faults.postgres.audit import wait_for_row
 from tests.faults.webhooks import service
 from tests.faults.webhooks.service import CURSOR, POLL_SECONDS, PROCESSES, Webhook, read_ledger, requests_of
 from tests.support.lines import read_lines
 from tests.support.network import Proxy
-from tests.support.postgres import Cluster, sql
+from tests.support.postgres import Cluster, sql, wait_for_row
 from tests.support.processes import KILLED, ForkServer, Process, Processes
 
 KILLS = ("before-request", "after-request", "random", "after-append", "after-acknowledgement", "random")

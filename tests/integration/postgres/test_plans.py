@@ -10,8 +10,7 @@ import pytest
 import journal
 from journal import App, Journal
 from journal._store import STREAMS, Decision, Pending, Reader, Write, prefix_end
-from tests.faults.postgres.audit import wait_for_row
-from tests.support.postgres import Cluster, connect, run, sql
+from tests.support.postgres import Cluster, connect, run, sql, wait_for_row
 from tests.support.usernames import SERVICE, Registered, register
 
 pytestmark = pytest.mark.postgres
