@@ -186,6 +186,7 @@ class Campaign:
                 time.sleep(self._rng.uniform(1, 4))
                 stack.enter_context(self.client.lock)
                 server.promote_standby()
+                server.add_standby()
                 self.client.repeat_requests(safe)
             time.sleep(self._rng.uniform(0, 3))
             self.client.confirm_restore()

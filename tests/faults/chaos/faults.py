@@ -4,7 +4,6 @@ import contextlib
 import math
 import os
 import random
-import shutil
 import signal
 import threading
 import time
@@ -16,8 +15,9 @@ from typing import Final
 import journal
 from tests.faults.chaos.service import SILENCE, Site, work
 from tests.support.network import Proxy
-from tests.support.postgres import Cluster, sql, wait_for_row
+from tests.support.postgres import sql
 from tests.support.processes import KILLED, Processes
+from tests.support.replication import ReplicatedServer
 
 DURATION_SECONDS_MAX: Final = 2.5 * SILENCE
 LOSSY: Final = "asynchronous failover"
@@ -65,81 +65,30 @@ def seconds_without(faults: list[Fault], start: float, end: float) -> float:
     return seconds + max(end - start, 0)
 
 
-class Server:
-    """A PostgreSQL primary with a synchronous standby. Each client reaches the primary through a proxy of its own."""
+class Server(ReplicatedServer):
+    """The PostgreSQL server of the journal. Each fault returns when it is over."""
 
     def __init__(self, faults: Faults, rng: random.Random, *, is_lossless: bool) -> None:
+        super().__init__(is_lossless=is_lossless)
         self._faults = faults
         self._rng = rng
-        self._query = "?failover=lossless" if is_lossless else ""
-        self.log = b""  # of the servers that have been removed
-        self._clusters = [Cluster()]
-        self._proxies: list[Proxy] = []
-
-    @property
-    def primary(self) -> Cluster:
-        return self._clusters[0]
 
     def start(self) -> None:
-        self.primary.start(wal_keep_size="32MB", wal_retrieve_retry_interval="100ms")
+        super().start()
         journal.open(self.primary.url + self._query).close()
         sql(self.primary.url, f"UPDATE header SET silent_after = '{SILENCE} seconds'")
-        self.primary.stop("fast")
-        self.primary.start(synchronous_standby_names="*")
-        self._add_standby()
-
-    def close(self) -> None:
-        for proxy in self._proxies:
-            proxy.close()
-        while self._clusters:
-            self._remove_primary()
-
-    def connect(self) -> tuple[Proxy, str]:
-        """Return a new proxy, and the journal's URL through it."""
-        self._proxies.append(proxy := Proxy(self.primary.port))
-        return proxy, proxy.url + self._query
 
     def crash(self) -> None:
         with self._faults.during("server crash"):
             self.primary.stop()
             time.sleep(self._rng.uniform(0, DURATION_SECONDS_MAX))
             self.primary.start()
-            self._wait_for_standby()
+            self.wait_for_standby()
 
     def fail_over(self) -> None:
         with self._faults.during("synchronous failover"):
             self.promote_standby()
-
-    def detach_standby(self) -> None:
-        """Let the primary commit without its standby, which then falls behind."""
-        sql(self.primary.url, "ALTER SYSTEM SET synchronous_standby_names = ''")
-        self._clusters[1].stop("fast")
-        sql(self.primary.url, "SELECT pg_reload_conf()")
-
-    def promote_standby(self) -> None:
-        """Crash the primary and replace it. Commits then wait for a new standby."""
-        self._remove_primary()
-        if not (self.primary.directory / "postmaster.pid").exists():
-            self.primary.start()
-        self.primary.promote()
-        for proxy in self._proxies:
-            proxy.redirect(self.primary.port)
-        self._add_standby()
-
-    def _remove_primary(self) -> None:
-        cluster = self._clusters.pop(0)
-        cluster.stop()
-        with contextlib.suppress(FileNotFoundError):  # It never started.
-            self.log += (cluster.directory / "server.log").read_bytes()
-        shutil.rmtree(cluster.directory)
-
-    def _add_standby(self) -> None:
-        self._clusters.append(standby := Cluster(standby_of=self.primary))
-        standby.start()
-        self._wait_for_standby()
-
-    def _wait_for_standby(self) -> None:
-        wait_for_row(self.primary.url, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+            self.add_standby()
 
 
 class Worker:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests.faults.forgetting.bugs import BUGS
 from tests.faults.forgetting.campaign import run
-from tests.faults.webhooks.campaign import replicated_server
 from tests.support.postgres import cluster_root
+from tests.support.replication import replicated_server
 
 
 def main() -> None:

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.faults.forgetting.campaign import run
-from tests.faults.webhooks.campaign import replicated_server
 from tests.support.platforms import needs_fork
+from tests.support.replication import replicated_server
 
 pytestmark = [pytest.mark.slow, needs_fork]
 

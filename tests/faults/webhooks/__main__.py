@@ -6,8 +6,9 @@ import json
 import tempfile
 from pathlib import Path
 
-from tests.faults.webhooks.campaign import generate, replicated_server, run
+from tests.faults.webhooks.campaign import generate, run
 from tests.support.postgres import cluster_root
+from tests.support.replication import replicated_server
 
 
 def main() -> None:

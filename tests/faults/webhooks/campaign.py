@@ -1,20 +1,17 @@
 """Sends webhooks to four processes in batches, with one fault in each batch, and checks the provider's ledger."""
 
-import contextlib
 import itertools
 import json
 import random
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import journal
 from tests.faults.webhooks import service
 from tests.faults.webhooks.service import CURSOR, POLL_SECONDS, PROCESSES, Webhook, read_ledger, requests_of
 from tests.support.lines import read_lines
-from tests.support.network import Proxy
-from tests.support.postgres import Cluster, sql, wait_for_row
 from tests.support.processes import KILLED, ForkServer, Process, Processes
 
 KILLS = ("before-request", "after-request", "random", "after-append", "after-acknowledgement", "random")
@@ -41,30 +38,6 @@ def split(webhooks: list[Webhook], count: int) -> list[list[Webhook]]:
     assert len(lines) >= count, "the input has fewer deliveries than there are faults"
     starts = [lines[index * len(lines) // count] for index in range(count)]
     return [webhooks[start:end] for start, end in itertools.pairwise([*starts, len(webhooks)])]
-
-
-@contextlib.contextmanager
-def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
-    """Provide a URL, and a function that crashes its server and promotes a synchronous standby."""
-    with contextlib.ExitStack() as stack:
-        primary = Cluster()
-        stack.callback(primary.stop)
-        primary.start(wal_keep_size="64MB")
-        standby = Cluster(standby_of=primary)
-        stack.callback(standby.stop)
-        standby.start(wal_receiver_status_interval=1)  # It becomes synchronous with its next report.
-        sql(primary.url, "ALTER SYSTEM SET synchronous_standby_names = '*'")
-        sql(primary.url, "SELECT pg_reload_conf()")
-        wait_for_row(primary.url, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
-        proxy = stack.enter_context(contextlib.closing(Proxy(primary.port)))
-
-        def fail_over() -> None:
-            primary.stop()
-            standby.promote()
-            proxy.redirect(standby.port)
-
-        separator = "&" if "?" in proxy.url else "?"
-        yield f"{proxy.url}{separator}failover=lossless", fail_over
 
 
 class Campaign:

@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.webhooks.campaign import generate, replicated_server, run
+from tests.faults.webhooks.campaign import generate, run
 from tests.support.platforms import needs_fork
+from tests.support.replication import replicated_server
 
 pytestmark = [pytest.mark.slow, needs_fork]
 
