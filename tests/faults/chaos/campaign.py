@@ -22,7 +22,7 @@ from journal import Committed
 from tests.faults.chaos.archive import Archive
 from tests.faults.chaos.bugs import BUGS
 from tests.faults.chaos.checks import Checks
-from tests.faults.chaos.client import Client
+from tests.faults.chaos.client import Client, patiently
 from tests.faults.chaos.coupons import redemptions
 from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
@@ -241,7 +241,7 @@ class Campaign:
         # The ledger may still need the operator, and the client may still append.
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.undelivered()))
-        _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.unsettled(self.client.app.journal)))
+        _wait_for_zero(lambda: 0 if self._load.is_done else patiently(self._count_unsettled_notices))
         self._stop_client()
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
         self.client.wait_for_read_model(SETTLE_SECONDS)
@@ -252,6 +252,9 @@ class Campaign:
             cause = self.client.cause_of(intent, verdict)
             append_line(self._directory / "uncertain.jsonl", {"cause": cause, "intent": intent, "verdict": verdict})
         return self.violations(is_final=True) + self._final_violations() + self._unchecked()
+
+    def _count_unsettled_notices(self) -> int:
+        return len(self.client.notices.unsettled(self.client.app.journal))
 
     def _count_unrecovered(self, events: list[Committed]) -> int:
         cursor = self.client.ledger_cursor()
