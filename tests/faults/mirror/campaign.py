@@ -119,7 +119,7 @@ class Campaign:
 
 def acknowledged(site: Site) -> list[int]:
     """Return how many webhooks each process has acknowledged."""
-    return [site.counters.get(f"acknowledged by {slot}") for slot in range(PROCESSES)]
+    return [site.count_acknowledged(slot) for slot in range(PROCESSES)]
 
 
 def check_nothing_lost(site: Site) -> None:

@@ -51,10 +51,9 @@ def store_webhooks(
     site: Site, j: Journal, slot: int, store: Callable[[Webhook], None], catch_up: Callable[[], None]
 ) -> None:
     """Store webhooks until the campaign ends. Like a real sender, never repeat one that was acknowledged."""
-    counter = f"acknowledged by {slot}"
     while True:
-        store(site.webhook(slot + PROCESSES * site.counters.get(counter)))
-        site.counters.add(counter)
+        store(site.webhook(slot + PROCESSES * site.count_acknowledged(slot)))
+        site.acknowledge(slot)
         crash_points.reach(site.directory, "after-acknowledgement")
         j.load(STREAM)
         catch_up()

@@ -9,6 +9,7 @@ from tests.support.counters import Counters
 from tests.support.provider import FileProvider
 
 PROCESSES = 3
+_ACKNOWLEDGED_COUNTER = "acknowledged by {slot}"
 
 
 class Site:
@@ -36,8 +37,15 @@ class Site:
         webhook["delivery"] += f"-{repetition}"
         return webhook
 
+    def acknowledge(self, slot: int) -> None:
+        """Record that a process has stored its next webhook."""
+        self.counters.add(_ACKNOWLEDGED_COUNTER.format(slot=slot))
+
+    def count_acknowledged(self, slot: int) -> int:
+        return self.counters.get(_ACKNOWLEDGED_COUNTER.format(slot=slot))
+
     def acknowledged_webhooks(self, slot: int) -> list[Webhook]:
-        count = self.counters.get(f"acknowledged by {slot}")
+        count = self.count_acknowledged(slot)
         return [self.webhook(slot + PROCESSES * index) for index in range(count)]
 
     def add_seen(self, event: Committed) -> None:
