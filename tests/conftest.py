@@ -16,6 +16,7 @@ pytest_plugins = [
     "tests.support.bytecode",
     "tests.support.postgres",
     "tests.support.races",
+    "tests.support.small_pages",
     "tests.support.mailer",
     "tests.support.incident",
     "tests.support.locations",

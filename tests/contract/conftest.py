@@ -67,6 +67,7 @@ SAME_ON_BOTH_STORES = (
     "app/jobs/test_schedules.py",
     "app/jobs/test_time_limits.py",
     "app/test_effects.py",
+    "app/test_page_boundaries.py",
     "app/test_logs.py",
     "effects/test_history_effects.py",
     "effects/test_keys.py",

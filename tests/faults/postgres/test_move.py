@@ -215,6 +215,7 @@ def test_incomplete_copy_does_not_verify(new_pair: Any) -> None:
     assert any("incomplete copy" in finding.problem for finding in journal.verify(target))
 
 
+@pytest.mark.usefixtures("small_pages")
 def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) -> None:
     source, target = new_pair()
     with journal.open(source, state=COUNT) as j:
