@@ -62,7 +62,7 @@ class SharedCursor(CursorView):
     def _has_live_owner(self) -> Steps[bool]:
         if not self.row.owner:
             return False
-        return bool((yield from Read(lambda store: is_running(store, self.row), is_long=True)))
+        return (yield from Read(lambda store: is_running(store, self.row), is_long=True))
 
     def check(self, reader: _store.Reader) -> CursorRow:
         """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress is no move."""
@@ -91,7 +91,7 @@ class SharedCursor(CursorView):
                 new = replace(new, kind=RECOVER_KIND, owner=0)
             return replace(self._write(new), restored_at=self._restored_at)
 
-        result = yield _store.Decision(decide)
+        result = yield from _store.Decision(decide)
         if isinstance(result, _store.Conflict):  # A failover may have lost the position.
             raise RoundAbortedError
         self.row = row

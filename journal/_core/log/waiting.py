@@ -45,7 +45,7 @@ def _wait_until(ctx: Context, hooks: Hooks, after: int, deadline: float) -> Step
 
 def _drained_head(ctx: Context, hooks: Hooks, after: int) -> Steps[int]:
     """Check a cursor, and return the head. Drain a page of the outbox too, which a busy log would otherwise starve."""
-    position: int = yield from Read(partial(log_streams.check_in_log, cursor=after))
+    position = yield from Read(partial(log_streams.check_in_log, cursor=after))
     if (yield from outbox.drain(ctx, hooks, 0)):
         position = yield from Read(head)
     return position
@@ -72,9 +72,7 @@ def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int, 
     seen = yield from _drained_head(ctx, hooks, after)
     while True:
         if seen > after:
-            page: list[Committed] = yield from Read(
-                partial(_first_page, hooks.schema, stream, after, pace.size), is_long=True
-            )
+            page = yield from Read(partial(_first_page, hooks.schema, stream, after, pace.size), is_long=True)
             reached = page[-1].position if page else seen
             if reached > GAP_END_MIN:
                 yield from Read(partial(check_not_lost, cursor=cursor, head=reached))

@@ -49,12 +49,12 @@ def change_all(
         return change(reader, row, at)
 
     def commit(change: Change, batch: list[JobRecord]) -> Steps[int]:
-        results = yield Together([Decision(partial(decide, change, job, ctx.now())) for job in batch])
+        results = yield from Together([Decision(partial(decide, change, job, ctx.now())) for job in batch])
         for result in results:
             if isinstance(result, BaseException):
                 raise result
             own.update(row.position for row in appended(result))
-        return sum(bool(appended(result)) for result in results)
+        return sum(bool(appended(result)) for result in results if not isinstance(result, BaseException))
 
     # A job that has no record yet may turn out to be behind the first job of any group.
     remaining = {

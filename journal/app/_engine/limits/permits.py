@@ -151,7 +151,7 @@ class Permit:
     def take(self) -> Steps[None]:
         """Apply `taker` to a step or a lookup, in a commit of its own, unless that would do nothing."""
         is_held = Read(lambda reader: any(reader.get([LIMITS + self.counts()[0]])), basis=set())
-        if self.spec.limits or (yield is_held):
+        if self.spec.limits or (yield from is_held):
             yield self.taker(self._app.ctx.now(), obeys_pause=False)
             yield from self.confirm()
 

@@ -115,7 +115,7 @@ class Claimer:
             parts.append(_RoundPart(relayed.decision, partial(_note_relayed, relayed), reports_error=False))
             parts += self._direct_claim(relayed, slots - len(choices), now)
         if parts:
-            results = yield Together([part.request for part in parts])
+            results = yield from Together([part.request for part in parts])
             self._note_results(outcome, parts, results)
         self._queue.lanes.drop_idle()
         return outcome

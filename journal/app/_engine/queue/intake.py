@@ -278,7 +278,7 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[int | None]:
     read = partial(
         reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS, may_omit=False
     )
-    page: reading.BacklogPage = yield from Read(read)
+    page = yield from Read(read)
     rows = [row for row in page.jobs if row.record.order is None and row.record.status not in records.FINISHED]
     payloads = yield from Read(partial(reading.read_payloads, jobs=rows))
 
@@ -301,7 +301,7 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[int | None]:
         return combine([*writes, *obstacle, save_cursor(handler, through, now)])
 
     if jobs or obstacle or through > page.cursor:
-        result = yield Decision(decide)
+        result = yield from Decision(decide)
         if isinstance(result, store.Conflict):
             return page.cursor
     is_held_back = through != page.through

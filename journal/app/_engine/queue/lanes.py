@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Final
 from zlib import crc32
 
 import msgspec
@@ -158,12 +158,13 @@ class Sleepers(Lane):
         if len(self.jobs) < len(fresh):
             self._note_time(fresh[0].record.due_at + TAKEOVER_NS)
 
-    def _read(self, end: int, limit: int, reader: Reader) -> list[Any]:
-        return read_together(
+    def _read(self, end: int, limit: int, reader: Reader) -> tuple[list[Row[JobRecord]], dict[str, int]]:
+        rows, later = read_together(
             reader,
             lambda each: each.scan(self.prefix, self.prefix + pack_u64(end), limit),
             partial(reading.read_wake_times, handlers=[self._handler], since=end),
         )
+        return rows, later
 
 
 class Backlog(Lane):

@@ -134,7 +134,7 @@ def resume(ctx: Context, name: str, end_pause: Steps[bool]) -> Steps[bool]:
             return Write()
         return supersede(row, now, since=min(row.record.since, now), last_tick=0, covered=((0, now),))
 
-    return bool(appended((yield Decision(decide))))
+    return bool(appended((yield from Decision(decide))))
 
 
 def _due_ticks(spec: ScheduleSpec, after: int, now: int) -> Iterator[int]:
@@ -364,7 +364,7 @@ class Ticker:
         if any((saved.name, saved.when, saved.timezone) in worker.schedules for worker in workers.values()):
             return row
         since = _start_after_change(saved, spec, now)
-        result = yield supersede(row, now, when=spec.when, timezone=spec.timezone, since=since)
+        result = yield from supersede(row, now, when=spec.when, timezone=spec.timezone, since=since)
         return next(iter(appended(result)), row)
 
     def _add(
@@ -391,7 +391,7 @@ class Ticker:
                 if each.op_id in maybe_lost
             ]
             whole = request_with(replace(moved, records=[*moved.records, *submissions]))
-            result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
+            result = yield from whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
             absent = {identity_key(each.stream, each.epoch, each.op_id): 0 for each in operations}
             if isinstance(result, Conflict) and result.failed(moved.guards | absent):
                 raise _ChangedError
@@ -405,7 +405,7 @@ class Ticker:
                 yield from append.append_drafts(
                     self._ctx, self._hooks, handler.stream, handler.schema, drafts, commit=commit
                 )
-            elif not isinstance((yield moved), Receipt):
+            elif not isinstance((yield from moved), Receipt):
                 return
         except _ChangedError:
             return

@@ -54,7 +54,7 @@ class Forgetting:
             return True
         if request is None:
             return False
-        result = yield request
+        result = yield from request
         return isinstance(result, Conflict) or bool(result.write.rewrites)
 
 

@@ -149,7 +149,7 @@ class Retention:
         if decision is None:
             self._kept_rows += len(rows)
         else:
-            result = yield decision
+            result = yield from decision
             if not (isinstance(result, Receipt) and result.write.answer):
                 start = None
         if 2 * weight <= WEIGHT_MAX:

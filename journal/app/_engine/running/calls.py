@@ -19,8 +19,8 @@ from journal._core.effects.protocol import running_owner
 from journal._core.effects.reading import was_refused
 from journal._core.effects.restore import logged_effects, lost_attempts
 from journal._core.requests import CallbackError, Read, Reconcile, Steps, Suspended
-from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, StoredEffectEvent
-from journal._store import Conflict, Receipt, Row, Write
+from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord
+from journal._store import Conflict, Receipt, Write
 from journal._support import marks
 from journal.app._engine.changes import late_outcomes
 from journal.app._engine.limits.permits import Delayed
@@ -91,8 +91,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             return loaded
         if known is None and is_first and not self.spec.is_keyed:
             return None
-        state: State | None = yield self.call.read_state()
-        return state
+        return (yield from self.call.read_state())
 
     def _present(self, state: State) -> Any:
         """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
@@ -139,7 +138,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
                 if not self._has_run:
                     yield from logged_effects.forget_reused(self.call.ctx, self.call.key, outcome)
                 return outcome
-            state = yield self.call.read_state()
+            state = yield from self.call.read_state()
 
     def _update_protection(self, state: State | None) -> None:
         """Make a cancellation wait only if the effect may have happened. Otherwise end a call that is cancelled."""
@@ -157,7 +156,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         was_declared_failed = state and state.record.phase is FAILED and state.record.via is not VIA_RUN
         if was_declared_failed and ctx.store.is_remote:
             yield from late_outcomes.apply(ctx, self.call.encoded_key)
-            state = yield self.call.read_state()
+            state = yield from self.call.read_state()
         known = self.execution.history.record_of(self.record)
         self.call.origin = job.root or job.event_position
         self.call.job = CallingJob(
@@ -182,7 +181,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         except Delayed as delayed:
             yield from self.permit.release()
             if self.open_call.is_protected:
-                self._update_protection((yield self.call.read_state()))
+                self._update_protection((yield from self.call.read_state()))
             if not (self.permit.is_from_line and delayed.count):  # Otherwise another process was faster.
                 yield from block_delayed(execution, self.open_call, self.permit, delayed)
         except AttemptHeld:
@@ -190,7 +189,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             yield from wait_while_held(execution, self.open_call, self.call, self.record, is_lookup=False)
         except AttemptRefused:
             yield from self._report_failure()
-            state = yield self.call.read_state()
+            state = yield from self.call.read_state()
             return (yield from self._after_last_attempt(state, None))
         except errors.EffectInFlightError:
             raise execution.wait("in-flight", effect=key) from None
@@ -219,7 +218,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
                 return None
         else:
             yield from self._report_failure(**self.budget.after_failure() if self.failure else {})
-        state: Row[StoredEffectEvent] | None = yield self.call.read_state()
+        state = yield from self.call.read_state()
         if state and ledger.is_final(state.record):
             return state
         if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
@@ -274,7 +273,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             case "proof-rejected":
                 if has_lookup and self._has_run:
                     return
-                state = yield self.call.read_state()
+                state = yield from self.call.read_state()
                 if has_lookup and state and started_at < (due_at := state.record.at + state.record.grace):
                     raise execution.wait("grace", error, due_at=due_at, effect=key)
                 raise execution.park("uncertain", error, effect=key)
@@ -295,7 +294,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             yield from self._report_failure(**self.budget.after_failure(failed_lookups=1))
         if self.budget.allows_lookup() and not self._is_last_lookup():
             raise back_off(execution, self.spec.retry, self.budget.current().failed_lookups, error, effect=key)
-        is_probe = execution.ctx.store.is_restored and not ledger.is_open((yield self.call.read_state()))
+        is_probe = execution.ctx.store.is_restored and not ledger.is_open((yield from self.call.read_state()))
         if self.spec.on_exhausted == "park" or is_probe or self._must_stay_open:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
@@ -313,7 +312,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         fields = {"arguments": self.record.arguments, "is_skipped": False, **self.budget.counted(runs=1)}
         if not self.budget.allows_run():
             # An intent that was committed despite a storage error has been counted, although it never ran.
-            state = yield self.call.read_state()
+            state = yield from self.call.read_state()
             if state is None or state.record.reason != ledger.NOT_STARTED:
                 raise AttemptRefused
         yield from check_attempt(execution, self.call, self.record)

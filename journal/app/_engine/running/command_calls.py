@@ -190,7 +190,7 @@ class _ClaimedCall(CommandCall):
         execution.check()
         fields: dict[str, Any] = {"answer": answers.STORED, "is_skipped": False, "runs": 0, "error": None}
         own = execution.recorder.build([Update(self.record, fields)])
-        reply: Receipt | Conflict = yield request_with(extended(write, own))
+        reply = yield from request_with(extended(write, own))
         execution.recorder.note_result(own, reply)
         if isinstance(reply, Receipt):
             execution.order.note_seen(execution.history.calls[call_id(self.record)].position)

@@ -112,7 +112,7 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
 
     def _attempt(self) -> Steps[Row[StoredEffectEvent]]:
         self.failure = None
-        state = yield self.call.read_state()
+        state = yield from self.call.read_state()
         return (yield from self.settle(state))
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
@@ -194,10 +194,11 @@ class BackgroundLookup(AppCall):
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
         fields: dict[str, Any] = {"due_at": None, "traceback": None}
         state = yield from Read(partial(read_effect, encoded_key=self.record.key))
-        if is_resend_due(self.record, state):
-            self._resend_after = state.position
-        if self._resend_after or is_open(state):
-            fields |= yield from self._check(state)
+        if state is not None:
+            if is_resend_due(self.record, state):
+                self._resend_after = state.position
+            if self._resend_after or is_open(state):
+                fields |= yield from self._check(state)
         if self.failure is not None:
             fields |= yield from self.failure.report(self)
         yield supersede(self._row, self.call.ctx.now(), **fields)

@@ -69,8 +69,7 @@ def _read_hold(
         keeps_key=record.is_keyed or execution.history.record_of(record) is not None,
     )
     read = partial(job_holds.read_hold, hold=hold, uses=execution.uses, answers=job.hold_answers, is_lookup=is_lookup)
-    finding: job_holds.HoldFinding | None = yield from Read(read)
-    return finding
+    return (yield from Read(read))
 
 
 def _explain(record: CallRecord, finding: job_holds.HoldFinding) -> str:

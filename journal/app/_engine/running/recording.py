@@ -69,7 +69,7 @@ class Recorder:
         write = write or Write()
         while True:
             own = self.build(updates)
-            result: Receipt | Conflict = yield _with_extra(combine([write, own]), extra)
+            result = yield from _with_extra(combine([write, own]), extra)
             self.note_result(own, result)
             if isinstance(result, Receipt):
                 return Receipt(write, result.position)

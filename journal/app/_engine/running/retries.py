@@ -113,7 +113,7 @@ class AppCall(BaseCall[EffectCall], ABC):
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome of a successful run. The release of its slots shares the commit, and fails alone."""
         write.companion = self.permit.guess.release
-        return (yield write)
+        return (yield from write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup under the effect's limits."""

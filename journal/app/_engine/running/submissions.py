@@ -107,7 +107,7 @@ class Submitter(msgspec.Struct, frozen=True):
             if parent is not None:
                 updates = [Update(calls[each.op_id], {"answer": answers.epoch(each.epoch)}) for each in operations]
                 own = parent.recorder.build(updates)
-            result: Receipt | Conflict = yield request_with(combine([options, own]))
+            result = yield from request_with(combine([options, own]))
             if isinstance(result, Conflict):
                 self._check_not_retired(result.rows)
             if parent is not None:

@@ -380,7 +380,8 @@ def _find_sources(
         elif deleted and (topic := deleted.get(topics.deleted_prefix(source.handler, source.op_id))):
             found[source] = topic
     if names := [source for source in sources if source not in found and isinstance(source, JobName)]:
-        found |= yield from Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
+        children = yield from Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
+        found.update(children.items())
     others = [name for name in names if name not in found]
     jobs = (yield from find(others)) if others else []
     found.update(zip(others, (topics.job_topic(row.record) for row in jobs), strict=True))
@@ -438,9 +439,9 @@ def _wait_until_ready(
         if deadline.is_postponed():
             open_sources = yield from Read(partial(_read_open_sources, execution, wanted))
         read = Read(partial(_read_in_time, execution.history.inbox, wanted, deadline))
-        ready = yield read
+        ready = yield from read
         if not needs_all and topics.message_names(ready) and len(wanted) > 1:
-            ready = yield read  # Each message is read separately, so an earlier source may have been missed.
+            ready = yield from read  # Each message is read separately, so an earlier source may have been missed.
         missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
         has_enough = not missing or (ready and not needs_all)
         if has_enough:

@@ -55,7 +55,7 @@ def _check_sources(row: Row[JobRecord], now: int) -> Steps[None]:
     """Wake a job whose `wait_all` is over. Otherwise make it wait for the next source, without running its handler."""
     topic, used = yield from Read(partial(_find_missing_source, job=row.record))
 
-    def decide(reader: Reader, _: object) -> Write:
+    def decide(topic: bytes, reader: Reader, _: object) -> Write:
         if topics.has_changed(reader, keys.key_of(row.record), [topic], used):
             return Write()  # The timer stays due.
         return combine([change(row, "watch", now, topics=(topic,)), topics.watch([topic])])
@@ -63,7 +63,7 @@ def _check_sources(row: Row[JobRecord], now: int) -> Steps[None]:
     if topic is None:
         yield change(row, "wake", now)
     else:
-        yield Decision(decide)
+        yield Decision(partial(decide, topic))
 
 
 def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, frozenset[int]]:
