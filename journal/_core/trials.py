@@ -7,4 +7,4 @@ from contextvars import ContextVar
 from typing import Final
 
 before_write: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("journal_trial", default=None)
-"""In `App.check`, a function of a journal's ID. It raises `Suspended` if that is the journal of the job."""
+"""In `App.check`, a function that takes a journal's ID. It raises `Suspended` if that is the journal of the job."""

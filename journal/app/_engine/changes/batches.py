@@ -50,11 +50,13 @@ def change_all(
 
     def commit(change: Change, batch: list[JobRecord]) -> Steps[int]:
         results = yield from Together([Decision(partial(decide, change, job, ctx.now())) for job in batch])
+        changed = 0
         for result in results:
             if isinstance(result, BaseException):
                 raise result
             own.update(row.position for row in appended(result))
-        return sum(bool(appended(result)) for result in results if not isinstance(result, BaseException))
+            changed += bool(appended(result))
+        return changed
 
     # A job that has no record yet may turn out to be behind the first job of any group.
     remaining = {

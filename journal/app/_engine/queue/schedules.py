@@ -391,7 +391,8 @@ class Ticker:
                 if each.op_id in maybe_lost
             ]
             whole = request_with(replace(moved, records=[*moved.records, *submissions]))
-            result = yield from whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
+            request = whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
+            result = yield from request
             absent = {identity_key(each.stream, each.epoch, each.op_id): 0 for each in operations}
             if isinstance(result, Conflict) and result.failed(moved.guards | absent):
                 raise _ChangedError
