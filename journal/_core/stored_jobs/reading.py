@@ -22,7 +22,7 @@ from journal._core.effects.ledger import row_keys
 from journal._core.log.cursors import HANDLER_PREFIX
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of, read_epoch
-from journal._core.rows import _KEYS_PER_READ, all_rows, get_all
+from journal._core.rows import KEYS_PER_READ, all_rows, get_all
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, job_key, key_of
 from journal._format.records import CallRecord, HandlerRow, JobRecord, JobStatus
@@ -477,7 +477,7 @@ def read_identities(reader: Reader, stream: str, op_ids: Iterable[str]) -> dict[
 def read_calls(reader: Reader, job: JobRecord) -> list[Row[CallRecord]]:
     """Read the `CallRecord` of each call of a job, in no particular order."""
     prefix = keys.CALLS + key_of(job)
-    return list(store.checked(store.scan_range(reader, prefix, store.prefix_end(prefix), _KEYS_PER_READ)))
+    return list(store.checked(store.scan_range(reader, prefix, store.prefix_end(prefix), KEYS_PER_READ)))
 
 
 def call_pages(reader: Reader, job_keys: Iterable[bytes]) -> Iterator[list[CallRecord]]:
@@ -489,9 +489,9 @@ def call_pages(reader: Reader, job_keys: Iterable[bytes]) -> Iterator[list[CallR
         if len(located) < PAGE_RECORDS:
             shared += located
         else:  # The job may have more calls than were located.
-            yield [row.record for row in store.checked(store.scan_range(reader, start, end, _KEYS_PER_READ))]
-    for offset in range(0, len(shared), _KEYS_PER_READ):
-        yield [row.record for row in reader.get(shared[offset : offset + _KEYS_PER_READ]) if row]
+            yield [row.record for row in store.checked(store.scan_range(reader, start, end, KEYS_PER_READ))]
+    for offset in range(0, len(shared), KEYS_PER_READ):
+        yield [row.record for row in reader.get(shared[offset : offset + KEYS_PER_READ]) if row]
 
 
 def state_keys(call: CallRecord) -> tuple[bytes, ...]:

@@ -283,7 +283,7 @@ def test_every_limit_is_reported_and_can_be_raised(open_app: OpenApp) -> None:
 
 
 def test_every_waiting_job_protects_its_events_from_compaction(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.stored_jobs.reading._KEYS_PER_READ", 1)
+    monkeypatch.setattr("journal._core.stored_jobs.reading.KEYS_PER_READ", 1)
 
     def take(tx: Transaction, seat: str) -> None:
         tx.append(seat, 1)
