@@ -3,14 +3,19 @@
 import asyncio
 from collections.abc import Callable
 from datetime import timedelta
+from functools import partial
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec import Struct
 
 import journal
-from journal import Committed, Journal, Reducer, Tag
+from journal import Committed, Intent, Journal, Reducer, Tag
+from journal._core.consumers.unfinished_effects import _records_between
+from journal._runtime.locations import move
+from journal._storage import transfer
 from tests.support.journals import accept, leave_open, sum_reducer
 from tests.support.small_pages import NAMES
 from tests.support.stubs import Clock
@@ -210,3 +215,47 @@ def test_restored_mirror_has_every_row(tmp_path: Path, monkeypatch: pytest.Monke
     with journal.open(tmp_path / "restored") as restored:
         assert [event.op_id for event in restored.read("orders")] == NAMES
         assert [cursor.name for cursor in restored.cursors()] == NAMES
+
+
+def test_recovery_runs_the_effect_of_every_event(j: Journal) -> None:
+    sent: list[str] = []
+    place_orders(j)
+
+    j.recover(intents=lambda event: [Intent(event.op_id, partial(sent.append, event.op_id))])
+
+    assert sent == NAMES
+
+
+@pytest.mark.lmdb
+def test_search_for_new_orphans_reads_every_record(j: Journal) -> None:
+    """An effect usually has several records, so a retry would notice a lost one only after a crash."""
+    place_orders(j)
+
+    rows = _records_between(j._ctx.store, 0, j.head())
+
+    assert [row.position for row in rows] == list(range(1, j.head() + 1))
+
+
+def test_repeated_move_clears_every_row_of_the_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    source, target = str(tmp_path / "source"), str(tmp_path / "target")
+    copy = transfer.copy
+
+    def copy_and_fail(*arguments: Any) -> None:
+        copy(*arguments)
+        raise OSError("disconnected")
+
+    with journal.open(source) as j:
+        for name in NAMES:
+            j.save_cursor(name, 0)
+    monkeypatch.setattr(transfer, "copy", copy_and_fail)
+    with pytest.raises(OSError, match="disconnected"):
+        move(source, target)
+    monkeypatch.setattr(transfer, "copy", copy)
+    with journal.open(source) as j:
+        for name in NAMES:
+            j.delete_cursor(name)
+
+    move(source, target)
+
+    with journal.open(target) as j:
+        assert list(j.cursors()) == []

@@ -11,7 +11,7 @@ import pytest
 
 from journal import App, Committed, Intent, Transaction
 from journal.admin import Admin
-from journal.errors import InvalidCompactionError
+from journal.errors import EffectUnresolvedError, InvalidCompactionError
 from journal.testing import ManualClock
 from tests.support.apps import DAY
 from tests.support.mailer import BY
@@ -364,3 +364,126 @@ def test_held_job_waits_for_every_logged_call(tmp_path: Path, monkeypatch: pytes
         hold = Admin(shop.j).job("fulfil", "order").hold
         assert hold is not None
         assert len(hold.logged_calls) == len(NAMES)
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("earlier_records", range(PAGE_SIZE + 1))
+def test_cursor_stays_before_a_job_that_changes_during_the_search(
+    app: App, earlier_records: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    @app.handler
+    def approve() -> None:
+        app.wait_for("answer")
+
+    def miss_the_changing_job(*_: object) -> dict[str, int]:
+        for name in NAMES[:earlier_records]:
+            app.journal.append("orders", name, op_id=name)
+        job.deliver("answer")
+        return {}
+
+    job = approve.submit(id="job")
+    cursor = app.recover().cursor
+    monkeypatch.setattr("journal._core.stored_jobs.reading.first_unfinished", miss_the_changing_job)
+
+    assert app.recover().cursor == cursor
+
+
+@pytest.mark.lmdb
+def test_each_resumed_effect_wakes_its_job_while_others_stay_paused(app: App) -> None:
+    effects = {name: app.effect(name=name)(ship) for name in NAMES}
+
+    @app.handler
+    def fulfil(carrier: str) -> None:
+        effects[carrier]("parcel")
+
+    admin = Admin(app.journal)
+    app.recover()
+    for name in NAMES:
+        admin.pause("effect", name, **BY)
+    fulfil.submit_all(ORDERS)
+    app.recover()
+
+    for name in reversed(NAMES):
+        admin.resume("effect", name, **BY)
+        app.recover()
+        assert name in ids(app, status="completed")
+
+
+def test_backlog_of_every_handler_is_reported(open_app: OpenApp, clock: ManualClock) -> None:
+    app = open_app()
+
+    def approve() -> None:
+        app.wait_for("answer")
+
+    handlers = [app.handler(name=name)(approve) for name in NAMES]
+    older = [handler.submit(id="older") for handler in handlers]
+    newer = [handler.submit(id="newer") for handler in handlers]
+    app.recover()
+    for job in newer:
+        job.deliver("answer")
+    clock.advance(DAY)
+    for job in older:
+        job.deliver("answer")
+
+    assert [each.name for each in Admin(app.journal).status().handlers if each.backlog_seconds >= DAY] == NAMES
+
+
+@pytest.mark.lmdb
+def test_every_limit_is_corrected_after_the_clock_moves_back(open_app: OpenApp, clock: ManualClock) -> None:
+    app = open_app()
+    effects = {name: app.effect(name=name, limit=app.limit(name, rate=(1, DAY)))(ship) for name in NAMES}
+
+    @app.handler
+    def fulfil(carrier: str) -> None:
+        effects[carrier]("first parcel")
+        effects[carrier]("second parcel")
+
+    fulfil.submit_all(ORDERS)
+    app.recover()
+    clock.advance(-10 * DAY)
+    app.recover()
+    clock.advance(2 * DAY)
+    app.recover()
+
+    assert ids(app, status="completed") == NAMES
+
+
+@pytest.mark.lmdb
+def test_every_open_direct_call_is_looked_up(open_app: OpenApp) -> None:
+    app = open_app(concurrency=PAGE_SIZE)
+    lookup = Stub("found")
+
+    @app.effect(once_per=lambda order: order, grace=0)
+    def charge(order: str) -> str:
+        raise TimeoutError(order)
+
+    @charge.reconcile
+    def find() -> Any:
+        return lookup()
+
+    for name in NAMES:
+        with pytest.raises(EffectUnresolvedError):
+            charge(name)
+    app.recover()
+
+    assert lookup.count == len(NAMES)
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("days", [1, 20])  # The search backward from the present finds the tick, or jumps past it.
+def test_latest_tick_follows_a_page_of_missed_ones(
+    open_app: OpenApp, clock: ManualClock, days: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal.app._engine.queue.schedules._LOOKBACK_TICKS_MAX", PAGE_SIZE)
+    app = open_app()
+    hours = []
+
+    @app.schedule("0 1,2,3,12 1 1 *", missed="latest")
+    def report(at: datetime) -> None:
+        hours.append(at.hour)
+
+    app.recover()
+    clock.advance(days * DAY)
+    app.recover()
+
+    assert hours == [12]

@@ -906,3 +906,13 @@ def test_status_shows_the_event_after_compacted_ones(shop: Shop) -> None:
     (status,) = Admin(shop.app.journal).status().cursors
 
     assert (status.op_id, status.is_stuck) == ("sale-1", False)
+
+
+@pytest.mark.lmdb
+@pytest.mark.usefixtures("small_pages")
+def test_rebuild_applies_a_last_page_of_one_event(shop: Shop) -> None:
+    sales = shop.deploy()
+    for cents in range(8):
+        shop.sell(cents)
+        sales.rebuild()
+        assert shop.rows() == list(range(cents + 1))

@@ -371,3 +371,29 @@ def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> No
 
     assert "Resolve it with a result" in consumer
     assert "Resolve it with a result" in effect
+
+
+def test_page_is_filled_after_private_streams(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal.ui.pages._PAGE_ROWS", 3)
+
+    def refund() -> None:
+        pass
+
+    for name in "ab":
+        app.handler(name=name)(refund).submit(id="1")
+    for name in "cde":
+        app.journal.append(name, 1, op_id="1")
+    with mounted(app) as client:
+        assert find_on_pages(client, "streams", r"stream\?name=(\w+)") == [["c", "d", "e"], ["orders"]]
+
+
+def test_paging_lists_each_skipped_event_once(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal.ui.pages._PAGE_ROWS", 2)
+    j.recover("mailer", intents=lambda _: [])
+    for name in "abcde":
+        event = j.append("orders", 1, op_id=f"order-{name}")
+        Admin(j).skip_event("mailer", event.position, force=True, actor="ann", reason="obsolete")
+    with mounted(j) as client:
+        pages = find_on_pages(client, "consumer?name=mailer", r"id=order-(\w)")
+    history = "edcba"  # Each page ends with the latest actions.
+    assert ["".join(page).removesuffix(history) for page in pages] == ["ab", "cd", "e"]
