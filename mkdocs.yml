@@ -80,25 +80,25 @@ not_in_nav: |
 nav:
   - Start:
       - Home: index.md
-      - start/choose.md
+      - jobs/choose.md
       - start/recover.md
-      - start/commands.md
+      - jobs/tutorial.md
       - start/fastapi.md
       - start/how-it-works.md
       - start/design.md
       - start/comparison.md
   - Guides:
-      - guides/service.md
+      - start/server.md
       - guides/webhooks.md
       - guides/effects.md
       - guides/commands.md
-      - guides/jobs.md
-      - guides/read-models.md
-      - guides/low-level.md
+      - jobs/jobs.md
+      - jobs/read-models.md
+      - guides/consumers.md
       - guides/testing.md
       - guides/changing-code.md
-      - guides/web.md
-      - guides/agents.md
+      - jobs/web.md
+      - jobs/agents.md
       - guides/import.md
   - Operate:
       - operate/deploy.md

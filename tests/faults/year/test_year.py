@@ -157,7 +157,7 @@ def repair_a_reaction_that_returned_early(year: Year) -> None:
 
 
 def add_a_field_an_event_type_and_a_table(year: Year) -> None:
-    """Follow guides/changing-code.md, and guides/read-models.md, "Change it while it is being queried"."""
+    """Follow guides/changing-code.md, and jobs/read-models.md, "Change it while it is being queried"."""
     year.migrate(Release.PREPARING)
     with year.rolling_out(Release.PREPARING):
         year.go_to(180)
@@ -187,7 +187,7 @@ def deploy_and_roll_back(year: Year) -> None:
 
 
 def remove_the_old_table(year: Year) -> None:
-    """Finish guides/read-models.md, "Change it while it is being queried"."""
+    """Finish jobs/read-models.md, "Change it while it is being queried"."""
     year.go_to(270)
     year.deploy(Release.TIDY)
     year.run("journal cursor $JOURNAL_URL customers --delete --reason replaced")

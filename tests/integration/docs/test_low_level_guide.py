@@ -41,7 +41,7 @@ async def feed(account: str, last_event_id: int = Header(0)):
 @pytest.fixture(autouse=True)
 def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/guides/low-level.md")
+    write_files(ROOT / "docs/guides/consumers.md")
     pathlib.Path("feed.py").write_text(FEED, encoding="utf-8")
     pathlib.Path("disk1").mkdir()
     journal.open("disk1/bank.journal").close()

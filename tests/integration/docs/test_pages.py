@@ -22,7 +22,7 @@ PAGES_TO_RUN = [
     page for page in PAGES if any(block.language in RUNNABLE and not block.no_run for block in read_blocks(page))
 ]
 # Each tutorial uses the files of the earlier ones.
-TUTORIALS = [ROOT / f"docs/start/{name}.md" for name in ("recover", "commands", "fastapi")]
+TUTORIALS = [ROOT / f"docs/{name}.md" for name in ("start/recover", "jobs/tutorial", "start/fastapi")]
 
 
 def uses(page: pathlib.Path, text: str) -> bool:

@@ -19,7 +19,7 @@ from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import programs
 from tests.support.threads import wait_until
 
-PAGE = ROOT / "docs/guides/service.md"
+PAGE = ROOT / "docs/start/server.md"
 BLOCKS = list(read_blocks(PAGE))
 CREATE, *INCIDENTS = [block for block in BLOCKS if block.language == "console"]
 COMMANDS = [(block, *command) for block in INCIDENTS for command in read_commands(block)]

@@ -24,7 +24,7 @@ def post(client: httpx.Client, url: str) -> int:
 
 
 def test_shop_reads_its_writes_after_a_kill_and_a_rebuild(capfd: pytest.CaptureFixture[str]) -> None:
-    write_files(ROOT / "docs/guides/read-models.md")
+    write_files(ROOT / "docs/jobs/read-models.md")
     with serve("server:api") as (_, client):
         placed = post(client, "/orders/7?cents=5")
 
@@ -44,7 +44,7 @@ def test_shop_reads_its_writes_after_a_kill_and_a_rebuild(capfd: pytest.CaptureF
 
 
 def test_documented_test_of_a_read_model_passes() -> None:
-    write_files(ROOT / "docs/guides/read-models.md")
+    write_files(ROOT / "docs/jobs/read-models.md")
     write_files(ROOT / "docs/guides/testing.md")
 
     subprocess.run([sys.executable, "-m", "pytest", "-q", "test_sales.py"], check=True)
@@ -65,7 +65,7 @@ def invoice(event: Committed[Placed]) -> None:
 
 
 def test_shop_sends_mail_and_answers_503_while_its_read_model_fails() -> None:
-    write_files(ROOT / "docs/guides/read-models.md")
+    write_files(ROOT / "docs/jobs/read-models.md")
     for name, old, new in [("server.py", "timeout=10", "timeout=0.01"), ("shop.py", "INTO sales", "INTO missing")]:
         source = pathlib.Path(name)
         source.write_text(source.read_text(encoding="utf-8").replace(old, new), encoding="utf-8")

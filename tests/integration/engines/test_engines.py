@@ -1,4 +1,4 @@
-"""The examples of docs/guides/agents.md, with a SIGKILL right after the first mail or refund."""
+"""The examples of docs/jobs/agents.md, with a SIGKILL right after the first mail or refund."""
 
 import contextlib
 import os
@@ -53,7 +53,7 @@ if __name__ == "__main__":
 @pytest.fixture(autouse=True)
 def example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_effect: bool) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs" / "guides" / "agents.md")
+    write_files(ROOT / "docs" / "jobs" / "agents.md")
     extend("mail.py", FATAL_MAILER if has_effect else FATAL_MAILER + WITHOUT_EFFECT)
 
 
