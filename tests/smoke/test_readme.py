@@ -14,4 +14,4 @@ def test_first_example_is_killed_and_does_not_repeat_its_effect(disk_path: Path)
     crashing = os.environ | {"CRASH": "1"}
 
     assert subprocess.call(command, cwd=disk_path, env=crashing) == (9 if sys.platform == "win32" else -9)
-    assert subprocess.check_output(command, cwd=disk_path, text=True) == "charges: {'order-7': 1}\n"
+    assert subprocess.check_output(command, cwd=disk_path, text=True) == "charges: 1\n"

@@ -75,4 +75,4 @@ def test_readme_and_ticket_service_import_only_names_that_are_kept() -> None:
 
     assert "FakeProvider" in imported
     # Only the README's crash test needs other names, and the README calls `crash_points` provisional.
-    assert imported - exported - others == {"ManualClock", "crash_points", "fast_forward"}
+    assert imported - exported - others == {"crash_points"}

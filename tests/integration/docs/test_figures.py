@@ -2,12 +2,11 @@
 
 import re
 
-import pytest
-
 from benchmarks.measure import two_digits
 from tests.integration.docs.pages import ROOT
 
 COMPARISON = "docs/start/comparison.md"
+JOBS = "docs/jobs/choose.md"
 
 
 def read(path: str) -> str:
@@ -35,12 +34,54 @@ def figure(cell: str) -> str:
     return two_digits(float(number.replace(",", "")))
 
 
-@pytest.mark.parametrize("page", ["README.md", COMPARISON])
-def test_sustained_rate_and_delays_match(page: str) -> None:
-    rate, median, percentile = (row[-1] for row in saved("default", "Sustained"))
+def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
+    def versions(*suites: str) -> set[str]:
+        return {
+            read(f"benchmarks/results/{suite}.md").split("Measured with version ")[1].split()[0] for suite in suites
+        }
 
-    assert f"completed {rate} effects per second" in prose(page)
-    assert f"within {median} ms, and 99% within {percentile} ms" in prose(page)
+    [newer] = versions("tail", "recover")
+    [older] = versions("default", "events", "jobs", "kill", "lock", "mirror", "unit")
+
+    assert f"A consumer of {newer} " in prose(COMPARISON)
+    assert f"below were measured with {older}." in prose(COMPARISON)
+    assert f"were measured with {older} " in prose(JOBS)
+
+
+def test_delays_with_slow_effects_match() -> None:
+    results = [row[:5] for row in saved("tail", "A few slow effects") if row[0] != "A thread pool"]
+    ours, theirs, ours_failing, theirs_failing = results
+    readme = prose("README.md")
+
+    assert table(COMPARISON, "### A few slow effects") == results
+    assert f"within {ours[2]} ms, and 99% within {ours[4]} ms" in readme
+    assert f"When {ours_failing[1]} also failed once, that last figure rose to {ours_failing[4]} ms" in readme
+    assert f"needed {theirs[4]} ms either way" in readme
+    assert theirs_failing[4] == theirs[4]
+
+
+def test_every_ratio_to_the_previous_release_is_quoted() -> None:
+    quoted = table(COMPARISON, "### Backlogs since")
+
+    for column, store in enumerate(["## LMDB", "## PostgreSQL"], start=1):
+        medians = {row[0]: row[3].split("**")[1] for row in saved("recover", store)}
+        assert {row[0]: row[column] for row in quoted} == medians
+
+
+def test_charges_after_a_kill_match() -> None:
+    # test_readme_service.py checks the column for `idempotent=False`.
+    results = [[cell.removesuffix(" (2 requests)") for cell in row[2:]] for row in saved("kill", "The charges")]
+    neither, _, key, expired_key, lookup, killed_before = results
+    rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## The same kill")]
+    quoted = [[ours, theirs, theirs] for _, ours, _, theirs in rows]
+
+    assert quoted == [lookup, key, expired_key, neither, killed_before]
+
+
+def test_sustained_rate_matches() -> None:
+    rate = saved("default", "Sustained")[0][-1]
+
+    assert f"completed {rate} effects per second" in prose(COMPARISON)
 
 
 def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
@@ -52,8 +93,10 @@ def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
 
 def test_every_ratio_with_equal_work_is_quoted() -> None:
     results = [[label, figure(quiet), figure(logged)] for label, _, _, quiet, logged in saved("default", "Equal work")]
+    reactions = [quiet for label, quiet, _ in results if "reactions" in label]
 
-    assert table(COMPARISON, "### With equal work") == results
+    assert table(COMPARISON, "### With equal work") == [row for row in results if "reactions" not in row[0]]
+    assert f"reactions had {min(reactions)} to {max(reactions)} of the rate" in prose(JOBS)
 
 
 def test_price_of_a_mirror_matches() -> None:
@@ -71,10 +114,12 @@ def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
 def test_delays_of_whole_requests_match() -> None:
     delays = {row[0]: figure(row[3]) for row in saved("unit", "19 per second") if row[1] == "PostgreSQL"}
 
-    assert "took {journal} ms, against {dbos} in DBOS and {eventsourcing} in".format_map(delays) in prose(COMPARISON)
+    assert "took {journal} ms, against {dbos} in DBOS and {eventsourcing} in".format_map(delays) in prose(JOBS)
 
 
 def test_ceilings_are_among_the_saved_ones() -> None:
-    ceilings = {figure(row[4]) for caption in ("Events", "A backlog", "Jobs") for row in saved("lock", caption)}
+    [events] = re.findall(r"ceiling of (\S+) events per second for one caller, and (\S+) for", prose(COMPARISON))
+    [jobs] = re.findall(r"is (\S+) per second one at a time, and (\S+) with", prose(JOBS))
 
-    assert {ceiling for _, ceiling in table(COMPARISON, "## Where is the ceiling?")} <= ceilings
+    assert set(events) <= {figure(row[4]) for row in saved("lock", "Events")}
+    assert set(jobs) <= {figure(row[4]) for row in saved("lock", "Jobs")}

@@ -1,5 +1,6 @@
-"""Kill, approve and break the README's service as a reader would."""
+"""Kill, serve and break the README's shop as a reader would."""
 
+import os
 import pathlib
 import re
 import signal
@@ -8,67 +9,89 @@ import sys
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, read_blocks, write_files
-
-DIE_AFTER_CHARGE = """
-import os
 from journal.testing import FakeProvider
-from service import app, book
+from tests.integration.docs.pages import ROOT, edit, read_blocks, write_files
 
-def deliver_and_die(self, key, deliver=FakeProvider.deliver):
-    deliver(self, key)
-    os.kill(os.getpid(), 9)
+README = ROOT / "README.md"
+ORDER_FROM_THE_SERVER = """
+import asyncio
+from shop import bank
+from web import api
 
-FakeProvider.deliver = deliver_and_die
-book.submit("ann@example.org", id="booking-7")
-app.recover()
+async def main():
+    async with api.router.lifespan_context(api):
+        await api.state.journal.append("order-8", {"cents": 500}, op_id="request-2")
+        while len(bank.deliveries()) < 2:
+            await asyncio.sleep(0.01)
+
+asyncio.run(main())
 """
-RESTART = """
-from service import app, book, provider
-
-{action}
-app.recover()
-print(book.job("booking-7").info().status, *provider.deliveries().values())
-app.close()
-"""
+NO_LOOKUP = (", reconcile=find_charge", "")
+VALID_KEY = ('"bank.db"', '"bank.db", deduplicates=True')
+KILL_BEFORE = ("bank.deliver(key)", '"" if "CRASH" in os.environ else bank.deliver(key)')
 
 
-@pytest.fixture
-def service(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
-    """Change to a directory with the README's programs, and return the path of the service."""
+@pytest.fixture(autouse=True)
+def programs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Change to a directory with the README's programs."""
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "README.md")
-    return tmp_path / "service.py"
+    write_files(README)
 
 
 def python(*arguments: str) -> str:
     return subprocess.check_output([sys.executable, *arguments], text=True, timeout=120)
 
 
+def crash_shop() -> None:
+    crashing = os.environ | {"CRASH": "1"}
+    assert subprocess.call([sys.executable, "shop.py"], env=crashing, timeout=120) == -signal.SIGKILL
+
+
 def test_programs_stay_short() -> None:
-    blocks = read_blocks(ROOT / "README.md")
-    lines = {block.title: block.text.count("\n") for block in blocks if block.language == "python"}
+    lines = {block.title: block.text.count("\n") for block in read_blocks(README) if block.language == "python"}
 
-    assert lines["shop.py"] <= 26
-    assert lines["service.py"] <= 35
+    assert lines["shop.py"] <= 28
+    assert lines["web.py"] <= 16
 
 
-@pytest.mark.usefixtures("service")
-def test_killed_service_charges_once_and_mails_after_the_approval() -> None:
-    [approval] = re.findall(r"`(book\.job.*?)`", (ROOT / "README.md").read_text(encoding="utf-8"))
-    assert subprocess.call([sys.executable, "-c", DIE_AFTER_CHARGE], timeout=120) == -signal.SIGKILL
+def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
+    crash_shop()
 
-    assert python("-c", RESTART.format(action="")) == "waiting 1\n"
-    assert python("-c", RESTART.format(action=approval)) == "completed 1 1\n"
+    python("-c", ORDER_FROM_THE_SERVER)
+
+    assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
+    assert "no differences found" in python("-m", "journal", "audit", "logs", "shop.journal", "shop.log")
+
+
+@pytest.mark.parametrize(
+    "rows, changes",
+    [
+        ("A lookup", []),
+        ("An idempotency key", [NO_LOOKUP, VALID_KEY]),
+        # A provider that has forgotten a key acts like one without keys.
+        ("A key whose|No key", [NO_LOOKUP]),
+        ("The same, killed before", [NO_LOOKUP, KILL_BEFORE]),
+    ],
+)
+def test_table_has_the_charges_with_idempotent_false(rows: str, changes: list[tuple[str, str]]) -> None:
+    text = README.read_text(encoding="utf-8").replace("*", "")
+    quoted = {row.split(" | ")[2] for row in re.findall(rf"\n\| (?:{rows}).*", text)}
+    edit("shop.py", "run=charge", "run=charge, idempotent=False")
+    for old, new in changes:
+        edit("shop.py", old, new)
+
+    crash_shop()
+    is_uncertain = "uncertain" in python("shop.py")
+
+    charges = sum(FakeProvider("bank.db").deliveries().values())
+    assert quoted == {f"{charges}, uncertain" if is_uncertain else str(charges)}
 
 
 @pytest.mark.slow
-def test_crash_test_fails_if_the_mail_is_wrongly_declared_idempotent(service: pathlib.Path) -> None:
-    source = service.read_text(encoding="utf-8")
-    broken = source.replace("@app.effect  # no lookup", '@app.effect(idempotent="forever")  # no lookup')
-    service.write_text(broken, encoding="utf-8")
+def test_crash_test_fails_without_the_lookup() -> None:
+    edit("shop.py", *NO_LOOKUP)
 
     with pytest.raises(subprocess.CalledProcessError) as failure:
-        python("-m", "pytest", "-q", "--tb=short", "test_service.py")
+        python("-m", "pytest", "-q", "--tb=short", "test_shop.py")
 
     assert "duplicate" in failure.value.output

@@ -17,11 +17,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a directory with the README's programs and the ticket service, and return it."""
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "README.md")
-    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["service.py", "shop.py", "test_service.py"]
-    Path("service.py").rename("shop_service.py")  # The ticket service has a file of the same name.
-    crash_test = Path("test_service.py")
-    source = crash_test.read_text(encoding="utf-8")
-    crash_test.write_text(source.replace("from service ", "from shop_service "), encoding="utf-8")
+    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "test_shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
     return tmp_path
 
