@@ -7,26 +7,26 @@ import sys
 from tests.integration.docs.pages import ROOT, read_blocks
 
 CALL_TWICE = """
-from journal import EffectFailedError
+import journal
 
-for _ in range(2):
-    for effect in (charge, pay_out, refund, capture):
-        effect("payment-1")
-    renew("bob", "2026-01")
-app.journal.append("ann", "left", op_id="cancellation")
-try:
-    renew("ann", "2026-01")
-except EffectFailedError as error:
-    print(error.error_type, *bank.deliveries().values())
-app.close()
+def intents(event):
+    return refunds(event) if event.data == "left" else [renewal(j, event)]
+
+with journal.open(":memory:") as j:
+    j.append("bob", "due", op_id="2026-01")
+    due = j.append("ann", "due", op_id="2026-01")
+    j.append("ann", "left", op_id="cancellation")
+    for _ in range(2):
+        assert j.recover(0, intents=intents).stopped is None
+    print(j.record(due.effect_key("renew")).error, *bank.deliveries().values())
 """
 
 
 def test_effects_pay_once_and_spare_a_customer_who_has_left(tmp_path: pathlib.Path) -> None:
     blocks = read_blocks(ROOT / "docs/operate/go-live.md")
     examples = "".join(block.text for block in blocks if block.language == "python")
-    program = examples.partition("app.close()")[0] + CALL_TWICE
+    program = examples + CALL_TWICE
 
     output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True, timeout=120)
 
-    assert output == "Declined 1 1 1 1 1\n"
+    assert output == "Declined: the customer has left 1 1\n"

@@ -8,12 +8,14 @@ import sys
 
 import pytest
 
+import journal
 from tests.integration.docs.pages import ROOT, write_files
 
 PROGRAM = """
 import json, queue, threading
 import journal, sentry_sdk
-from tracking import app
+import tracking, reporting
+from shop import app
 
 events = queue.Queue()
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
@@ -38,6 +40,8 @@ with journal.open(":memory:") as j:
 def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "docs/operate/monitor.md")
+    write_files(ROOT / "docs/jobs/deploy.md")
+    journal.open("shop.journal").close()
 
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
 

@@ -246,6 +246,7 @@ def test_reference_and_alert_rules_name_the_metrics_that_exist() -> None:
         names = {family.name for family in JournalCollector(j).describe()}
     reference = (ROOT / "docs/reference/observability.md").read_text(encoding="utf-8")
     guide = (ROOT / "docs/operate/monitor.md").read_text(encoding="utf-8")
+    guide += (ROOT / "docs/jobs/deploy.md").read_text(encoding="utf-8")
     _, _, metrics = reference.partition("\n## Metrics\n")
 
     documented = re.findall(r"`(journal_\w+?)(?:_total)?`", metrics)

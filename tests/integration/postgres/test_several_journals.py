@@ -1,4 +1,4 @@
-"""The service of docs/operate/postgres.md on two servers, with killed workers and a journal that moves.
+"""The service of docs/jobs/deploy.md on two servers, with killed workers and a journal that moves.
 
 Set `JOURNAL_TEST_SPLIT_ORDERS` to the number of orders per tenant for a longer run.
 """
@@ -66,7 +66,7 @@ def test_kills_and_a_move_repeat_no_effect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, new_cluster: Callable[[], Cluster]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs" / "operate" / "postgres.md")
+    write_files(ROOT / "docs" / "jobs" / "deploy.md")
     # The provider answers at once, so the test need not wait a minute for late requests.
     Path("shards.py").write_text(Path("shards.py").read_text().replace("create=False", "create=False, grace=0"))
     east, west = new_cluster().url, new_cluster().url
