@@ -144,7 +144,7 @@ def replace_an_expired_key(year: Year) -> None:
 
 
 def repair_a_reaction_that_returned_early(year: Year) -> None:
-    """Follow operate/incidents.md, "Redo the work of a reaction"."""
+    """Follow jobs/operate.md, "Redo the work of a reaction"."""
     year.go_to(135)
     year.deploy(Release.BUGGY)
     year.subscribe("ida", "pro")

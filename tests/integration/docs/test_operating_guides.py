@@ -1,0 +1,87 @@
+"""Run the parts of the operators' guides that need an incident first. `test_pages.py` runs the rest."""
+
+import asyncio
+import os
+import runpy
+import subprocess
+import sys
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from fastapi import FastAPI
+from fastapi.testclient import TestClient
+from starlette.authentication import AuthCredentials, SimpleUser
+from starlette.types import Receive, Scope, Send
+
+import journal
+from journal.testing import ManualClock
+from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
+from tests.support.threads import wait_until
+
+INCIDENTS = ROOT / "docs/operate/incidents.md"
+
+
+@pytest.fixture(autouse=True)
+def _directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+
+
+def shell(command: str) -> str:
+    return subprocess.check_output(["bash", "-c", command], input="", text=True, timeout=120)
+
+
+def test_skipped_event_lets_others_pass_and_runs_after_a_fix() -> None:
+    write_files(INCIDENTS)
+    skip, answers, *_ = read_blocks(INCIDENTS)
+    retry, _dismiss = answers.text.splitlines()
+    with pytest.raises(subprocess.CalledProcessError):
+        shell("python pay.py ann five")
+
+    run_commands(skip)
+    assert shell("python pay.py bob 700") == "paid bob 700\ndone\n"
+
+    edit("pay.py", "int(event.data)", "int(event.data.replace('five', '5'))")
+    shell(retry)
+    assert shell("python pay.py") == "paid ann 5\ndone\n"
+
+
+def test_mounted_interface_admits_only_an_operator() -> None:
+    write_files(INCIDENTS)
+    api = FastAPI()
+    credentials = AuthCredentials()
+
+    async def logged_in(scope: Scope, receive: Receive, send: Send) -> None:
+        await api({**scope, "auth": credentials, "user": SimpleUser("ann")}, receive, send)
+
+    with journal.open("pay.journal") as j, TestClient(logged_in, base_url="https://shop.example.org") as client:
+        runpy.run_path("dashboard.py")["mount_interface"](api, j)
+        assert client.get("/journal/").status_code == 403
+
+        credentials.scopes.append("journal:read")
+        assert client.get("/journal/").status_code == 200
+
+
+def test_cleanup_logs_an_absent_mirror_and_deletes_once_it_is_back(caplog: pytest.LogCaptureFixture) -> None:
+    write_files(ROOT / "docs/operate/erase.md")
+    edit("cleanup.py", "24 * 3600", "0.05")
+    forget_old_payouts = runpy.run_path("cleanup.py")["forget_old_payouts"]
+    Path("disk2/mirror").mkdir(parents=True)
+    clock = ManualClock()
+
+    async def serve() -> None:
+        async with journal.open_async("pay.journal", create=True, mirror="disk2/mirror", clock=clock) as j:
+            event = await j.append("payout/p1", 500, op_id="requested")
+            await j.recover("payouts", intents=lambda _: [])
+            clock.advance(timedelta(days=91))
+
+            await asyncio.to_thread(os.rename, "disk2", "away")
+            cleanup = asyncio.create_task(forget_old_payouts(j))
+            await asyncio.to_thread(wait_until, lambda: "the cleanup failed" in caplog.text)
+
+            await asyncio.to_thread(os.rename, "away", "disk2")
+            await asyncio.to_thread(wait_until, lambda: j.sync.floor("payout/p1") >= event.position)
+            cleanup.cancel()
+
+    asyncio.run(serve())
