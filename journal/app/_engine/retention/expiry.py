@@ -408,7 +408,7 @@ class Expiry:
         return names
 
     def _has_unsettled_effect(self, operation: Row[OperationRecord]) -> bool:
-        """Return whether `Journal.recover` or an operator still needs an event for a low-level effect."""
+        """Return whether `Journal.recover` or an operator still needs an event for an effect outside a job."""
         scope, record = self._scope, operation.record
         if scope.unsettled is None:
             unsettled: dict[object, set[bytes]] = defaultdict(set)
