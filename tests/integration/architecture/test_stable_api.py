@@ -15,10 +15,18 @@ from tests.support import stable_api
 from tests.support.postgres import sql
 
 
+def guarantees_section(heading: str) -> str:
+    text = (ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8")
+    return text.split(f"# {heading}\n")[1].split("\n#")[0]
+
+
+def provisional_names() -> set[str]:
+    return set(re.findall(r"`(\w+)`", guarantees_section("What is provisional")))
+
+
 def kept_names() -> tuple[set[str], set[str]]:
     """Return the names in the two lists of the guarantees: the exported ones, and the others."""
-    text = (ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8")
-    section = text.split("# What version 1.x keeps\n")[1].split("\n#")[0]
+    section = guarantees_section("What version 1.x keeps")
     exported, others = [part for part in section.split("\n\n") if part.startswith("- ")]
     return set(re.findall(r"`(\w+)`", exported)), set(re.findall(r"`(\w+)`", others))
 
@@ -40,7 +48,8 @@ def test_api_equals_the_stored_list() -> None:
 def test_guarantees_name_every_export() -> None:
     exported, _ = kept_names()
 
-    assert exported == set(journal.__all__)
+    assert exported == set(journal.__all__) - stable_api.APP_NAMES
+    assert set(journal.__all__) - exported <= provisional_names()
 
 
 def test_journal_exports_at_most_43_names() -> None:
@@ -67,12 +76,11 @@ def test_views_have_the_documented_columns(postgres_url: str) -> None:
     assert {view: columns[view] for view in documented} == documented
 
 
-def test_readme_and_ticket_service_import_only_names_that_are_kept() -> None:
+def test_readme_and_ticket_service_import_only_names_that_the_guarantees_list() -> None:
     sources = [block.text for block in read_blocks(ROOT / "README.md") if block.language == "python"]
     sources += [path.read_text(encoding="utf-8") for path in (ROOT / "docs/examples/tickets").glob("*.py")]
     imported = {name for source in sources for name in imported_names(source)}
     exported, others = kept_names()
 
     assert "FakeProvider" in imported
-    # Only the README's crash test needs other names, and the README calls `crash_points` provisional.
-    assert imported - exported - others == {"crash_points"}
+    assert imported <= exported | others | provisional_names()
