@@ -119,13 +119,17 @@ nav:
       - reference/glossary.md
       - Python API:
           - Overview: api/index.md
-          - api/app.md
-          - api/jobs.md
-          - api/effects.md
           - api/journal.md
-          - api/async-journal.md
           - api/events.md
+          - api/effects.md
+          - api/recovery.md
+          - api/maintenance.md
+          - api/async-journal.md
           - api/exceptions.md
           - api/operations.md
           - api/testing.md
           - api/integrations.md
+          - App (provisional):
+              - api/app.md
+              - api/jobs.md
+              - api/app-tools.md

@@ -99,7 +99,7 @@ def test_every_public_name_is_in_the_reference() -> None:
 
 
 def test_reference_documents_only_public_names() -> None:
-    names = {name for name in DOCUMENTED if name.startswith("journal.")}
+    names = {name for name in DOCUMENTED if name.startswith("journal.") and not name.startswith("journal.Journal.")}
     exported = {f"{module.__name__}.{name}" for module in MODULES for name in module.__all__}
     exported |= {f"journal.errors.{name}" for name in dir(journal.errors)} | {
         f"journal.values.{name}" for name in dir(journal.values)
@@ -109,8 +109,8 @@ def test_reference_documents_only_public_names() -> None:
     assert names - exported == set()
 
 
-def test_overview_lists_each_method_of_journal_once() -> None:
-    listed = re.findall(r"\[journal\.Journal\.(\w+)\]", PAGES[ROOT / "docs" / "api" / "index.md"])
+def test_reference_has_each_method_of_journal_once() -> None:
+    listed = re.findall(r"^::: journal\.Journal\.(\w+)$", "".join(PAGES.values()), re.MULTILINE)
     methods = [name for name, _ in inspect.getmembers(journal.Journal, inspect.isfunction) if not name.startswith("_")]
 
     assert sorted(listed) == methods
