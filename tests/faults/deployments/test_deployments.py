@@ -17,8 +17,8 @@ ROLLING_ON_LMDB = ["New tag for an added field", "Patched mail"]
 ROLLING_ON_POSTGRES = ["New tag for a renamed field", "Union with a new input class"]
 
 
-def guide_table() -> dict[str, Outcome]:
-    guide = (ROOT / "docs/guides/changing-code.md").read_text()
+def guide_table(page: str) -> dict[str, Outcome]:
+    guide = (ROOT / page).read_text()
     section = guide.partition("## Find your change")[2].partition("\n## ")[0]
     _header, *rows = re.findall(r"^\| ([^|]+) \| (\w+)", section, re.MULTILINE)
     return {name: Outcome[outcome.upper()] for name, outcome in rows}
@@ -35,7 +35,7 @@ def campaign(names: list[str], *arguments: str) -> dict[str, Outcome]:
 
 
 def test_changes_end_as_the_guide_states() -> None:
-    table = guide_table()
+    table = guide_table("docs/guides/changing-code.md") | guide_table("docs/jobs/changing-code.md")
     assert table
     assert table == {change.name: change.worst for change in HURRIED if change.name in table}
     assert campaign(list(table), "lmdb", "--way=rollback") == table

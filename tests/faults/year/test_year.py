@@ -169,7 +169,7 @@ def add_a_field_an_event_type_and_a_table(year: Year) -> None:
 
 
 def deploy_and_roll_back(year: Year) -> None:
-    """Use the new event type and table: guides/changing-code.md, "React to one more event type"."""
+    """Use the new event type and table: jobs/changing-code.md, "React to one more event type"."""
     with year.rolling_out(Release.PLANS):
         year.go_to(210)
         year.check()

@@ -45,7 +45,7 @@ def test_shop_reads_its_writes_after_a_kill_and_a_rebuild(capfd: pytest.CaptureF
 
 def test_documented_test_of_a_read_model_passes() -> None:
     write_files(ROOT / "docs/jobs/read-models.md")
-    write_files(ROOT / "docs/guides/testing.md")
+    write_files(ROOT / "docs/jobs/testing.md")
 
     subprocess.run([sys.executable, "-m", "pytest", "-q", "test_sales.py"], check=True)
 
