@@ -1,0 +1,111 @@
+"""Run the code of the guide to results through the cases that the guide describes."""
+
+import asyncio
+import importlib
+import subprocess
+import sys
+from collections.abc import Iterator
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal.testing import ManualClock
+from tests.integration.docs.pages import ROOT, edit, write_files
+
+PATH = "machines.journal"
+PUBLISHED_AND_DESTROYED = "publishing 192.0.2.1\ndestroying vm-7\n"
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def j(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: ManualClock) -> Iterator[journal.Journal]:
+    """Write the guide's files, and open a journal with one order. The provider fails while a file `down` exists."""
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "docs/guides/results.md")
+    edit("cloud.py", "import msgspec", "import msgspec, os")
+    edit("cloud.py", "    return ", "    if os.path.exists('down'): raise OSError\n    return ")
+    monkeypatch.syspath_prepend(tmp_path)
+    with journal.open(PATH, clock=clock) as opened:
+        opened.append("7", "ordered", op_id="order")
+        yield opened
+    for module in tmp_path.glob("*.py"):
+        sys.modules.pop(module.stem, None)
+
+
+def run(*arguments: str) -> None:
+    subprocess.check_output([sys.executable, "-m", "journal", *arguments])
+
+
+def recover(j: journal.Journal) -> journal.Settled:
+    return j.recover("machines", intents=partial(importlib.import_module("machines").machines, j))
+
+
+def test_machine_is_destroyed_after_its_order_was_forgotten(
+    j: journal.Journal, clock: ManualClock, capfd: pytest.CaptureFixture[str]
+) -> None:
+    recover(j)
+    for _ in range(2):  # The stream goes one period after its event.
+        clock.advance(timedelta(days=91))
+        j.forget_events("", older_than=timedelta(days=90), with_streams=True)
+    assert j.streams() == []
+    j.append("7", "cancelled", op_id="cancellation")
+
+    assert recover(j).stopped is None
+    assert capfd.readouterr().out == PUBLISHED_AND_DESTROYED
+
+
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_cancellation_of_a_refused_order_does_nothing(j: journal.Journal, is_dismissed: bool) -> None:
+    edit("orders.py", "returns=", "permanent=OSError, returns=")
+    Path("down").touch()
+    assert recover(j).failed_permanently == 1
+    if is_dismissed:
+        run("skip", PATH, "machines", "1", "--dismiss", "--reason", "no capacity")
+    j.append("7", "cancelled", op_id="cancellation")
+
+    settled = recover(j)
+
+    assert (settled.ran, settled.stopped) == (0, None)
+
+
+def test_cancellation_waits_for_a_skipped_order(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
+    Path("down").touch()
+    j.append("7", "cancelled", op_id="cancellation")
+    recover(j)
+    run("skip", PATH, "machines", "1", "--force", "--reason", "down")
+    with pytest.raises(RuntimeError, match="not known to exist"):
+        recover(j)
+
+    Path("down").unlink()
+    run("retry", PATH, "1", "--consumer", "machines", "--reason", "up")
+
+    assert recover(j).stopped is None
+    assert capfd.readouterr().out == PUBLISHED_AND_DESTROYED
+
+
+def test_uncertain_machine_is_not_published(j: journal.Journal) -> None:
+    edit("orders.py", 'idempotent="forever"', 'idempotent=False, on_uncertain="continue", grace=0')
+    Path("down").touch()
+    recover(j)
+
+    with pytest.raises(RuntimeError, match="not known to exist"):
+        recover(j)
+
+
+@pytest.mark.usefixtures("j")
+def test_async_generator_publishes_the_address(capfd: pytest.CaptureFixture[str]) -> None:
+    async def main() -> None:
+        async with journal.open_async(":memory:") as j:
+            await j.append("7", "ordered", op_id="order")
+            await j.recover("machines", intents=partial(importlib.import_module("async_orders").provision, j))
+
+    asyncio.run(main())
+
+    assert capfd.readouterr().out == "publishing 192.0.2.1\n"
