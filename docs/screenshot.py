@@ -139,6 +139,31 @@ def save_screenshot(browser: Browser, name: str, svg: str) -> None:
         page.screenshot(path=OUTPUT / name)
 
 
+def save_effect_form(browser: Browser) -> None:
+    """Save the page of a receipt whose outcome `recover` could not find out."""
+
+    def send() -> None:
+        raise TimeoutError("the mail server did not answer")
+
+    def receipts(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("receipt"), send, idempotent=False)]
+
+    with (
+        journal.open(":memory:", grace=0) as j,
+        serve(create_app(j, authorize=lambda _request: "ana", allow_writes=True)) as url,
+        browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
+    ):
+        j.append("order-7", {"cents": 1200}, op_id="request-1")
+        for _ in range(2):  # The second call makes the effect uncertain.
+            j.recover("receipts", intents=receipts)
+        page.goto(url)
+        page.locator('a[href*="effect?"]').first.click()
+        button = page.get_by_role("button", name="Record outcome")
+        bottom = button.evaluate("node => node.getBoundingClientRect().bottom")
+        page.set_viewport_size({"width": 1280, "height": round(bottom) + 28})
+        page.screenshot(path=OUTPUT / "effect.png")
+
+
 def main() -> None:
     """Write all screenshots."""
     logging.getLogger("journal").setLevel(logging.CRITICAL)
@@ -159,11 +184,7 @@ def main() -> None:
             top = page.get_by_role("heading", name="Activity").evaluate("node => node.getBoundingClientRect().top")
             page.set_viewport_size({"width": 1280, "height": round(top) + 278})  # ends below the first row of charts
             page.screenshot(path=OUTPUT / "ui.png")
-            page.get_by_role("link", name="send_receipt(").click()
-            button = page.get_by_role("button", name="Record outcome")
-            bottom = button.evaluate("node => node.getBoundingClientRect().bottom")
-            page.set_viewport_size({"width": 1280, "height": round(bottom) + 28})
-            page.screenshot(path=OUTPUT / "effect.png")
+        save_effect_form(browser)
         write_payment_history(pathlib.Path(directory) / "shop.journal")
         save_screenshot(browser, "show.png", terminal("journal show shop.journal '[\"charge\",7]'", directory, 150))
         save_screenshot(browser, "demo.png", terminal("journal demo --seed 7", directory, 82))
