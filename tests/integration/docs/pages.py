@@ -37,6 +37,12 @@ PAGES = [
     ROOT / "tests" / "regressions.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
+TUTORIALS = {
+    ROOT / "docs/start/state.md": ROOT / "docs/start/recover.md",
+    ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
+    ROOT / "docs/jobs/tutorial.md": ROOT / "docs/start/recover.md",
+}
+"""Maps each tutorial that continues another one to that earlier tutorial."""
 COMMAND_SECONDS_MAX = 120
 COLUMNS_MAX = 80
 MISTAKES = ("call_unrecorded", "effect_shared", "event_loops_mixed", "event_types_omitted")
@@ -137,6 +143,13 @@ def write_files(page: pathlib.Path) -> None:
     for block in read_blocks(page):
         if block.language == "python" and block.title:
             _write_file(block)
+
+
+def write_earlier_files(page: pathlib.Path) -> None:
+    """Write the files of the tutorials that `page` continues, if any."""
+    if page in TUTORIALS:
+        write_earlier_files(TUTORIALS[page])
+        write_files(TUTORIALS[page])
 
 
 def _write_file(block: Block) -> None:

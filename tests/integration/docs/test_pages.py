@@ -21,8 +21,6 @@ SHOWN = {"bash", "text", "toml", "mermaid", "json", "sql", "yaml"}
 PAGES_TO_RUN = [
     page for page in PAGES if any(block.language in RUNNABLE and not block.no_run for block in read_blocks(page))
 ]
-# Each tutorial uses the files of the earlier ones.
-TUTORIALS = [ROOT / f"docs/{name}.md" for name in ("start/recover", "jobs/tutorial", "start/fastapi")]
 
 
 def uses(page: pathlib.Path, text: str) -> bool:
@@ -51,10 +49,8 @@ def test_page_examples_print_documented_output(
     python = django_6_python() if uses(page, "django.tasks") else sys.executable
     bin_directory = pathlib.Path(python).parent
     path = os.pathsep.join([str(bin_directory), os.environ["PATH"]])
-    if page in TUTORIALS:
-        with contextlib.chdir(tmp_path):
-            for earlier in TUTORIALS[: TUTORIALS.index(page)]:
-                pages.write_files(earlier)
+    with contextlib.chdir(tmp_path):
+        pages.write_earlier_files(page)
 
     done = subprocess.run(
         [python, "-W", "error", pages.__file__, page],
@@ -82,6 +78,15 @@ def test_code_blocks_fit_the_page() -> None:
     shown = [block for block in BLOCKS if block.page.startswith(("README.md", "docs/")) and block.language != "mermaid"]
 
     assert [(str(block), line) for block in shown for line in wide_lines(block.text)] == []
+
+
+def test_examples_that_teach_journal_do_not_use_app() -> None:
+    sections = ("README.md", "docs/start/", "docs/guides/", "docs/operate/")
+    examples = [block for block in BLOCKS if block.page.startswith(sections)]
+    # An example can also use an app that it imports from another file.
+    app = re.compile(r"\bApp\b|\bisolate_app\b|\bapp\.(effect|handler|journal|lifespan|override|reaction|read_model)")
+
+    assert [str(block) for block in examples if app.search(block.text)] == []
 
 
 def test_pages_use_only_backtick_fences() -> None:
