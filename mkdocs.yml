@@ -80,25 +80,20 @@ not_in_nav: |
 nav:
   - Start:
       - Home: index.md
-      - jobs/choose.md
       - start/recover.md
-      - jobs/tutorial.md
-      - start/fastapi.md
+      - start/state.md
+      - start/server.md
       - start/how-it-works.md
       - start/design.md
       - start/comparison.md
   - Guides:
-      - start/server.md
-      - guides/webhooks.md
       - guides/effects.md
-      - guides/commands.md
-      - jobs/jobs.md
-      - jobs/read-models.md
+      - guides/results.md
       - guides/consumers.md
+      - guides/commands.md
+      - guides/webhooks.md
       - guides/testing.md
       - guides/changing-code.md
-      - jobs/web.md
-      - jobs/agents.md
       - guides/import.md
   - Operate:
       - operate/deploy.md
@@ -106,10 +101,23 @@ nav:
       - operate/postgres.md
       - operate/security.md
       - operate/monitor.md
+      - operate/logs.md
       - operate/incidents.md
       - operate/back-up.md
       - operate/mirror.md
       - operate/erase.md
+  - Durable jobs:
+      - jobs/choose.md
+      - jobs/tutorial.md
+      - jobs/effects.md
+      - jobs/jobs.md
+      - jobs/read-models.md
+      - jobs/web.md
+      - jobs/agents.md
+      - jobs/testing.md
+      - jobs/changing-code.md
+      - jobs/deploy.md
+      - jobs/operate.md
   - Reference:
       - reference/guarantees.md
       - reference/hazards.md

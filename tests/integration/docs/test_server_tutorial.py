@@ -141,6 +141,17 @@ def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
     assert read("charges.txt") == "order-6 700\n"
 
 
+def test_server_ends_if_its_consumer_raises() -> None:
+    run_commands(CREATE)
+
+    with journal.open("disk1/shop.journal") as j, serve("server:api") as (server, client):
+        client.put("/orders/5/items/1?cents=500")
+        j.delete_cursor("payments")
+        assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
+
+    assert "consumer_ended" in read("shop.log")
+
+
 def test_crash_test_fails_without_the_lookup() -> None:
     edit("payments.py", ", reconcile=find_charge", "")
     [(command, _)] = read_commands(CRASH_TEST)

@@ -14,7 +14,7 @@ from tests.support.browser import chromium, find_chromium, serve
 
 pytestmark = pytest.mark.needs("chromium")
 
-PAGES = ["index", "start/commands", "guides/effects", "reference/hazards", "reference/errors", "api/events"]
+PAGES = ["index", "start/state", "guides/effects", "reference/hazards", "reference/errors", "api/events"]
 DESKTOP = 1400
 PHONE = 390
 
@@ -66,7 +66,7 @@ def test_code_tables_and_pictures_are_not_clipped(page: Page, width: int) -> Non
 
 
 def test_80_columns_of_code_do_not_wrap_on_a_desktop(page: Page) -> None:
-    visit(page, "start/commands", DESKTOP)
+    visit(page, "start/state", DESKTOP)
     blocks = page.locator("article pre > code")
 
     assert blocks.count() > 0
