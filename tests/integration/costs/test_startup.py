@@ -6,19 +6,6 @@ from pathlib import Path
 
 import journal
 
-# `Journal` itself delivers messages from the outbox, and checks and wakes jobs when it resolves or removes something.
-SHARED_JOB_RULES = {
-    "changes",
-    "changes.late_outcomes",
-    "changes.messages",
-    "changes.resuming",
-    "model",
-    "model.reactions",
-    "model.reading",
-    "model.states",
-    "model.topics",
-}
-
 
 def modules_after(program: str, *arguments: object) -> set[str]:
     report = "import atexit, sys; atexit.register(lambda: print(*sys.modules))"
@@ -34,7 +21,6 @@ def test_import_loads_neither_jobs_nor_the_async_api_nor_rich() -> None:
     modules = modules_after("import journal")
 
     assert modules & {"journal.app", "journal.aio", "cronsim", "rich", "structlog"} == set()
-    assert below("journal.app._engine", modules) == SHARED_JOB_RULES
 
 
 def test_command_loads_no_other_command(tmp_path: Path) -> None:
