@@ -239,7 +239,8 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
         for status, arguments in commands:
             command = [sys.executable, "-m", "journal", *map(str, arguments), "--json"]
             result = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
-            assert (result.returncode, result.stderr) == (status, ""), (arguments, result.stdout)
+            notice = "journal: charge: It will not be sent.\n" if arguments[0] == "resolve" else ""
+            assert (result.returncode, result.stderr) == (status, notice), (arguments, result.stdout)
             assert all(json.loads(line) for line in result.stdout.splitlines())
 
         assert j.append("orders", {"order": 3}, op_id="order-3").sequence == 3
