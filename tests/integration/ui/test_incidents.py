@@ -8,6 +8,7 @@ import sys
 import threading
 from contextlib import closing
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -311,7 +312,7 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path, has_name
                 with pytest.raises(journal.EffectUncertainError):
                     mail(to)
             else:
-                app.journal.effect(("mail", to), run=lambda: "sent again", reconcile=lambda to=to: f"<b>{to}")
+                app.journal.effect(("mail", to), run=lambda: "sent again", reconcile=partial(str, f"<b>{to}"))
         assert "new effects look up first" in client.get("").text
 
         first = Admin(app.journal).attention()[0].record.key
