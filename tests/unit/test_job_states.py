@@ -49,4 +49,4 @@ def test_job_records_are_created_only_in_the_model() -> None:
             if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("JobRecord"):
                 creators.add(f"{path.parent.name}/{path.name}")
 
-    assert creators == {"model/states.py", "model/reading.py"}
+    assert creators == {"stored_jobs/states.py", "stored_jobs/reading.py"}
