@@ -99,7 +99,7 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
             after=self._source.head,
             cursor_key=cursor.key,
             cursor=cursor.row,
-            drains_from=ctx.outbox_start if ctx.drains_outbox else b"",  # The next search drains them.
+            drains_from=ctx.drains_from,  # The next search drains the outbox.
             deadline=deadline,
         )
         if not self._ended:  # That worker has woken the previous watch.

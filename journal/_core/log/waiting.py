@@ -53,7 +53,7 @@ def _drained_head(ctx: Context, hooks: Hooks, after: int) -> Steps[int]:
 
 def wait_or_drain(ctx: Context, hooks: Hooks, watch: Watch) -> Steps[None]:
     """Sleep until a watch is woken. If entries arrive in the outbox first, one of the sleeping calls drains a page."""
-    watch.drains_from = ctx.outbox_start if ctx.drains_outbox else b""
+    watch.drains_from = ctx.drains_from
     yield from ctx.wait(watch)
     if watch.must_drain:
         yield from outbox.drain(ctx, hooks, 0)
