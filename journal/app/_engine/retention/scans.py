@@ -144,7 +144,6 @@ class Retention:
             start = scan.expire(deletion, rows)
             return start, deletion.finish(), deletion.weight
 
-        start: bytes | None
         start, decision, weight = yield from Read(plan, is_long=True)
         if decision is None:
             self._kept_rows += len(rows)
