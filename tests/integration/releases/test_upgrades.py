@@ -140,6 +140,28 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
     assert len(uncertain) == len(payments) == 6
 
 
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def test_unsent_intent_that_a_release_committed_with_the_previous_event_runs_once(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture("v1.0.0rc4", "forgotten", store)
+    location = new_location(fixture, tmp_path, request)
+    fixture.load(location, tmp_path)
+    # A kill just before the last request would have left the same journal.
+    provider = tmp_path / "provider.jsonl"
+    *received, unsent = provider.read_bytes().splitlines(keepends=True)
+    assert json.loads(unsent)["what"] == "post killed-after"
+    provider.write_bytes(b"".join(received))
+    with journal.open(location, readonly=True) as j:
+        (outcome,) = j.effects(phase="accepted")
+        (intent,) = j.effects(phase="intent")
+    assert intent.position == outcome.position + 1
+
+    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+
+    assert requests_in(provider.read_bytes()) == requests_in(fixture.read("provider-finished.jsonl"))
+
+
 @pytest.mark.parametrize(
     "log_name, position_field", [*((name, "event_position") for name in LOG_NAMES), ("json.log", FORMER_POSITION_FIELD)]
 )
