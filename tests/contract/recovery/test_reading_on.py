@@ -16,7 +16,7 @@ from recovery.window import Window
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.stubs import Boom, RecordingLogger, Stub
-from tests.support.threads import BackgroundCall, BlockingStub, wait_until
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 Open = Callable[..., Journal]
 BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
@@ -79,6 +79,7 @@ class Bank:
 
 @pytest.fixture
 def bank(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
+    monkeypatch.setattr("journal._core.consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
     log = RecordingLogger()
     bank = Bank(open_journal(logger=log), log, monkeypatch)
     yield bank
@@ -257,6 +258,7 @@ def test_stop_ends_the_reading_and_lets_the_running_event_finish(bank: Bank) -> 
 
     def append_while_stopping() -> None:
         wait_until(control.is_stopping)
+        bank.give_it_time()  # A search that began before the stop could still find the event.
         bank.append("bob charge")
         bank.give_it_time()
         slow.open()
