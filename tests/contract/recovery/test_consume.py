@@ -180,22 +180,25 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
 
 
 @pytest.mark.slow
-def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(j: Journal) -> None:
-    *_, last = j.append_all("orders", [(str(number), 1) for number in range(300)])
+def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
+    j: Journal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.consumers.positions.SKIP_RECORDS", 150)
+    *_, last = j.append_all("orders", [(str(number), 1) for number in range(60)])
     before = j.stats().commits
     consume(j, send := Stub("sent"))
     j.wait_for_cursor("mail", last.position)
-    assert send.count == 300
-    assert j.stats().commits - before <= 630
+    assert send.count == 60
+    assert j.stats().commits - before <= 2 * 60 + 30  # The cursor is also saved every second.
 
     j.step("unrelated", int)
     before = j.stats().commits
     j.wait(j.head(), timeout=0.3)
     assert j.stats().commits == before
 
-    for number in range(200):
+    for number in range(20):
         j.run_effect(("unrelated", number), int)
-    wait_until(lambda: j.cursor("mail") >= last.position + 1_000)
+    wait_until(lambda: j.cursor("mail") >= last.position + 150)
 
 
 @pytest.mark.slow

@@ -102,7 +102,6 @@ def test_exception_from_intents_names_its_operation(j: Journal, intents: Any) ->
         j.recover(intents=intents)
 
 
-@pytest.mark.slow
 def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
     j.append("orders", 1, op_id="1")
     accept(j, "mail")
