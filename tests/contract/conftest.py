@@ -22,7 +22,6 @@ from tests.support.stubs import Clock
 
 SAME_IN_BOTH_APIS = (
     # The core decides these cases. Other files pass the same methods through the async API.
-    "app/log/test_plain_class.py",
     "effects/test_keys.py",
     "effects/test_requests.py",
     "log/test_plain_class.py",
@@ -47,7 +46,6 @@ SAME_ON_BOTH_STORES = (
     "app/jobs/test_identity.py",
     "app/jobs/test_interleavings.py",
     "app/jobs/test_replay.py",
-    "app/log/test_plain_class.py",
     "app/test_declarations.py",
     "app/test_mistakes.py",
     "app/test_wrapped_functions.py",
@@ -68,7 +66,6 @@ SAME_ON_BOTH_STORES = (
     "app/jobs/test_time_limits.py",
     "app/test_effects.py",
     "app/test_page_boundaries.py",
-    "app/test_logs.py",
     "effects/test_history_effects.py",
     "effects/test_keys.py",
     "effects/test_late_requests.py",
@@ -84,7 +81,6 @@ SAME_ON_BOTH_STORES = (
 
 ASYNC_DIFFERS_ON_POSTGRES = (
     # The async API reads LMDB on the event loop and PostgreSQL in a thread, which matters to iterators and waits.
-    "app/log/test_tags.py",
     "effects/test_ownership.py",
     "log/test_follow.py",
     "log/test_read.py",
@@ -97,8 +93,6 @@ ASYNC_DIFFERS_ON_POSTGRES = (
 
 ASYNC_HAS_MIRROR = (
     # Between them, these append, replace, rewrite and delete every kind of row. `--mirror` adds all other tests.
-    "app/log/test_tags.py",
-    "app/maintenance/",
     "app/test_jobs.py",
     "effects/test_step.py",
     "log/test_tags.py",

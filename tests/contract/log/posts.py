@@ -1,12 +1,10 @@
 """Posts that are tagged with their topics."""
 
-from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
 from journal import Journal, Tag
-from tests.support.threads import BackgroundCall
 
 
 class Posted(msgspec.Struct, tag="posted"):
@@ -31,16 +29,3 @@ def positions(j: Journal, topic: str, tag: Tag[Any] = by_topic) -> list[int]:
 
 def times_behind(j: Journal) -> int:
     return sum(entry.kind == "tags" and entry.fields["state"] == "behind" for entry in j.log())
-
-
-class Interruption:
-    """Runs an action in another thread, after the first read of a command's first run."""
-
-    def __init__(self) -> None:
-        self.action: Callable[[], object] = lambda: None
-        self.runs = 0
-
-    def __call__(self) -> None:
-        self.runs += 1
-        if self.runs == 1:
-            BackgroundCall(self.action).result()

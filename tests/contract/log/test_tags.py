@@ -14,7 +14,7 @@ import journal
 from journal import Journal, Reducer, Refused, SequenceConflictError, Tag, Transaction
 from journal._core.log.tags import building, marks, reading
 from journal.errors import InvalidCursorError, InvalidOperationError
-from tests.contract.log.posts import Event, Interruption, Pinned, Posted, Viewed, by_topic, positions, times_behind
+from tests.contract.log.posts import Event, Pinned, Posted, Viewed, by_topic, positions, times_behind
 from tests.support.postgres import connect, sql
 from tests.support.races import Races
 from tests.support.threads import BackgroundCall
@@ -322,6 +322,19 @@ class TestBuilds:
             is_building = False
             assert len(stored) == 16
             assert positions(j, "a", tag) == stored
+
+
+class Interruption:
+    """Runs an action in another thread, after the first read of a command's first run."""
+
+    def __init__(self) -> None:
+        self.action: Callable[[], object] = lambda: None
+        self.runs = 0
+
+    def __call__(self) -> None:
+        self.runs += 1
+        if self.runs == 1:
+            BackgroundCall(self.action).result()
 
 
 interruption = Interruption()

@@ -14,8 +14,6 @@ import journal
 from tests.contract.log.plain_events import Deposited, Noted, Withdrawn, printed_upcast, store
 from tests.support.cli import run
 
-Open = Callable[..., journal.Journal]
-
 
 @pytest.mark.slow
 def test_app_and_check_refuse_a_misreading(

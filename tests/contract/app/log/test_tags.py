@@ -3,10 +3,8 @@
 import contextlib
 from typing import Any
 
-import pytest
-
 from journal import App
-from tests.contract.log.posts import Event, Interruption, Posted, by_topic, positions, times_behind
+from tests.contract.log.posts import Event, Posted, by_topic, positions, times_behind
 
 
 def test_jobs_tag_their_events_but_not_their_inputs(path: Any) -> None:
@@ -22,8 +20,3 @@ def test_jobs_tag_their_events_but_not_their_inputs(path: Any) -> None:
 
         assert [each.stream for each in app.journal.read(by_topic("a"))] == ["posts"]
         assert times_behind(app.journal) == 0
-
-
-@pytest.fixture(autouse=True)
-def new_interruption(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(globals(), "interruption", Interruption())
