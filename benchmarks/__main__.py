@@ -21,6 +21,7 @@ SUITES = {
     "local": "local",
     "kill": "kill.suite",
     "unit": "app.unit.suite",
+    "reactions": "app.reactions",
     "events": "events.suite",
     "jobs": "app.jobs.suite",
     "order": "order",
@@ -37,6 +38,8 @@ SUITES = {
 }
 """The module of each suite."""
 DEFAULT_SUITE = "local"
+SIMPLE_SUITES = {DEFAULT_SUITE, "kill", "reactions", "tail"}
+"""These need only the library's own dependencies, and ignore `--rounds`."""
 CHECKOUT = Path(__file__).resolve().parents[1]
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
@@ -87,7 +90,7 @@ def _import_suite(suite: str) -> ModuleType:
     try:
         return importlib.import_module(f"benchmarks.{SUITES[suite]}")
     except ModuleNotFoundError as error:
-        requirements = "." if suite in {DEFAULT_SUITE, "kill", "tail"} else "'.[test]' psutil psycopg-pool"
+        requirements = "." if suite in SIMPLE_SUITES else "'.[test]' psutil psycopg-pool"
         sys.exit(f"The suite `{suite}` needs {error.name}, which is not installed; run `pip install {requirements}`.")
 
 
@@ -153,7 +156,7 @@ def main() -> None:
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
         f"load average {os.getloadavg()[0]:.1f} at the start."
     )
-    if set(suites) - {DEFAULT_SUITE, "kill", "tail"}:  # These ignore --rounds.
+    if set(suites) - SIMPLE_SUITES:
         conditions += f" Rounds: {rounds}."
     print(conditions)
     print(f"Measured with {_describe(CHECKOUT)}.", flush=True)

@@ -16,6 +16,7 @@ import journal
 from benchmarks import measure
 from benchmarks.events.stores import intents
 from benchmarks.events.workloads import TIMEOUT_SECONDS
+from benchmarks.instant import EQUAL_PEER, JOURNAL, PEER, PEER_COMMITS, SHARING_PEER
 from benchmarks.measure import two_digits
 
 Event = dict[str, Any]
@@ -26,7 +27,7 @@ Backlog = Callable[[Path, Sequence[Event], Send, int], AbstractContextManager[Ca
 WORKERS = 32
 EFFECT_SECONDS = 0.02
 STEPS = ["charge", "refund"]
-SECONDS = 10
+SECONDS = 5
 QUICK_SECONDS = 0.1
 OFFERED_PER_SECOND = 100
 COMPARED_ROUNDS = 3
@@ -55,29 +56,52 @@ class Bank:
             raise RuntimeError(f"the bank performed {count} steps instead of {expected}")
 
 
-def print_comparison(options: measure.Options) -> None:
-    """Compare `recover` with `eventsourcing`, in one thread and in many."""
-    from benchmarks.events.peer import followers_with_backlog
-
+def print_ordered(options: measure.Options, *, has_peer: bool) -> None:
+    """Measure `recover` in one thread and in many, beside `eventsourcing` if it is installed."""
     rounds = 1 if options.quick else COMPARED_ROUNDS
     many = 2 if options.quick else WORKERS
-    sequential, concurrent = "`concurrency=1`", f"`concurrency={many}`"
-    follower, followers = "One `Follower`", f"{many} followers, divided by hand"
     cases = {
-        sequential: partial(_backlog_rate, options, _journal_with_backlog, 1),
-        follower: partial(_backlog_rate, options, followers_with_backlog, 1),
-        concurrent: partial(_backlog_rate, options, _journal_with_backlog, many),
-        followers: partial(_backlog_rate, options, followers_with_backlog, many),
+        (system, workers): partial(_backlog_rate, options, backlog, workers)
+        for workers in (1, many)
+        for system, backlog in _backlogs(has_peer=has_peer).items()
     }
     rates = measure.in_rounds(cases, rounds)
-    pairs = [(sequential, follower), (concurrent, follower), (concurrent, followers)]
-    measure.print_aligned(
+    caption = (
         "An ordered backlog: each stream has a charge and a refund, which take 20 ms each."
         f"\nMedian events per second in {rounds} rounds of {ORDERS_PER_WORKER * len(STEPS)} events for each thread."
         " Only the journal writes INFO lines."
-        "\nThe runners of eventsourcing give a `Follower` one event at a time. Dividing the streams is our own code.",
-        ["`recover` on LMDB", "eventsourcing on SQLite", "journal", "eventsourcing", measure.RATIO_COLUMN],
-        [[ours, theirs, *measure.compare(rates[ours], rates[theirs])] for ours, theirs in pairs],
+    )
+    if has_peer:
+        _print_comparison(caption, rates, many)
+    else:
+        rows = [[f"`concurrency={workers}`", f"{median(rates[JOURNAL, workers]):,.0f}"] for workers in (1, many)]
+        measure.print_aligned(caption, ["`recover` on LMDB", JOURNAL], rows)
+
+
+def _backlogs(*, has_peer: bool) -> dict[str, Backlog]:
+    backlogs: dict[str, Backlog] = {JOURNAL: _journal_with_backlog}
+    if has_peer:
+        from benchmarks.events.peer import followers_with_backlog
+
+        backlogs[EQUAL_PEER] = partial(followers_with_backlog, shares_commits=False)
+        backlogs[SHARING_PEER] = partial(followers_with_backlog, shares_commits=True)
+    return backlogs
+
+
+def _print_comparison(caption: str, rates: dict[tuple[str, int], list[float]], many: int) -> None:
+    labels = {1: "One `Follower`", many: f"{many} followers, divided by hand"}
+    rows = []
+    for workers, followers in [(1, 1), (many, 1), (many, many)]:
+        for peer, commits in PEER_COMMITS.items():
+            cells = measure.compare(rates[JOURNAL, workers], rates[peer, followers])
+            rows.append([f"`concurrency={workers}`", labels[followers], commits, *cells])
+    measure.print_aligned(
+        f"{caption}"
+        "\nThe runners of eventsourcing give a `Follower` one event at a time. Dividing the streams is our own code."
+        "\nA follower makes two commits for each event, or shares one between an outcome and the next intent."
+        " A ratio below 1 means the journal is slower.",
+        ["`recover` on LMDB", "eventsourcing on SQLite", "Peer's commits", JOURNAL, PEER, measure.RATIO_COLUMN],
+        rows,
     )
 
 

@@ -22,6 +22,8 @@ from benchmarks.sustained import EFFECT_SECONDS, WORKERS, Event, Send
 Append = Callable[[Event], object]
 System = Callable[[Path, Send, int], AbstractContextManager[Append]]
 """Starts the given number of workers in a directory, and yields a function that appends an event for them to send."""
+Results = dict[str, dict[str, list[float]]]
+"""The delays in milliseconds, by the share of failures and then by the system."""
 
 JOURNAL = "journal"
 FOLLOWERS = "eventsourcing"
@@ -72,20 +74,42 @@ class Provider:
         return list(self._delays_ms.values())
 
 
-def run(options: measure.Options, *, rounds: int = ROUNDS, seconds: float = ROUND_SECONDS) -> None:
-    """Let the systems take turns on the same schedules, and print the delays."""
+def run(options: measure.Options) -> None:
+    """Print the delays of all systems, and the journal's targets."""
+    has_peer = measure.installed_version(FOLLOWERS) is not None
+    results = _measure(options, ROUNDS, has_peer=has_peer, has_pool=True)
+    _print_delays(options, results)
+    if "None" in results:
+        print("\nThe thread pool stores nothing.")
+        _print_targets(results["None"])
+
+
+def print_first_round(options: measure.Options, *, has_peer: bool) -> None:
+    """Print the delays for the default suite, which has no time for a second round or the thread pool."""
+    _print_delays(options, _measure(options, 1, has_peer=has_peer, has_pool=False))
+
+
+def _measure(options: measure.Options, rounds: int, *, has_peer: bool, has_pool: bool) -> Results:
+    """Let the systems take turns on the same schedules."""
     scale = QUICK_SCALE if options.quick else 1
     seeds = range(1 if options.quick else rounds)
-    count = round(seconds * scale * EVENTS_PER_SECOND)
-    systems = _systems(RETRY_SECONDS * scale)
+    count = round(ROUND_SECONDS * scale * EVENTS_PER_SECOND)
+    systems = _systems(RETRY_SECONDS * scale, has_peer=has_peer)
+    pool: dict[str, System] = {POOL: _thread_pool} if has_pool else {}
     results = {}
     if options.selects("slow"):
         schedules = [_schedule(seed, count, SLOW_SECONDS * scale, has_failures=False) for seed in seeds]
-        results["None"] = _take_turns(options, {**systems, POOL: _thread_pool}, schedules)
+        results["None"] = _take_turns(options, systems | pool, schedules)
     if options.selects("failures"):
         schedules = [_schedule(seed, count, SLOW_SECONDS * scale, has_failures=True) for seed in seeds]
         results[f"{FAILING_SHARE:.1%}"] = _take_turns(options, systems, schedules)
+    return results
 
+
+def _print_delays(options: measure.Options, results: Results) -> None:
+    if not results:
+        return
+    count = max(len(delays[JOURNAL]) for delays in results.values())
     rows = []
     for failures, delays in results.items():
         for name, delays_ms in delays.items():
@@ -95,14 +119,12 @@ def run(options: measure.Options, *, rounds: int = ROUNDS, seconds: float = ROUN
         f"A few slow effects: {EVENTS_PER_SECOND} events per second for {WORKERS} workers or followers."
         f" Effects take 20 ms, but {SLOW_SHARE:.0%} take {SLOW_SECONDS} s."
         "\nMilliseconds from the time at which an append is due until its effect starts,"
-        f" over {count * len(seeds):,} events. Lower is better."
-        "\nThe journal uses LMDB with INFO lines, eventsourcing uses SQLite, and the pool stores nothing."
+        f" over {count:,} events. Lower is better."
+        "\nThe journal uses LMDB with INFO lines, and eventsourcing uses SQLite. Both save intents and outcomes."
         f" {measure.flush_time(options.disk)}",
         ["System", "Failures", "Median", "90th percentile", "99th percentile", "Maximum"],
         rows,
     )
-    if "None" in results:
-        _print_targets(results["None"])
 
 
 def _print_targets(delays_ms: Mapping[str, Sequence[float]]) -> None:
@@ -171,9 +193,9 @@ def _delays_ms(options: measure.Options, system: System, events: Sequence[Event]
     return provider.delays_ms()
 
 
-def _systems(retry_seconds: float) -> dict[str, System]:
+def _systems(retry_seconds: float, *, has_peer: bool) -> dict[str, System]:
     systems: dict[str, System] = {JOURNAL: partial(_consumer, retry_seconds)}
-    if measure.installed_version(FOLLOWERS):
+    if has_peer:
         systems[FOLLOWERS] = partial(_followers, retry_seconds)
     return systems
 

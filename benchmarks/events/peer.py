@@ -19,7 +19,7 @@ from eventsourcing.application import AggregateNotFoundError, Application
 from eventsourcing.persistence import Notification, Tracking
 from eventsourcing.projection import ApplicationSubscription
 
-from benchmarks.events.peer_effects import Effects
+from benchmarks.events.peer_effects import Effects, EffectsWithSharedCommits
 from benchmarks.events.stores import PAGE_EVENTS, SLOTS, SNAPSHOT_EVERY, Store
 from benchmarks.events.totals import Totals
 
@@ -179,9 +179,10 @@ class EventSourcing(Store):
 class EventSourcingWithIntents(EventSourcing):
     """The same on SQLite, but it saves an intent before each effect and the outcome after it."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, *, shares_commits: bool) -> None:
         super().__init__(directory, functions=False)
-        self._effects = Effects(directory, self._app, send=lambda _: None)
+        follower_class = EffectsWithSharedCommits if shares_commits else Effects
+        self._effects = follower_class(directory, self._app, send=lambda _: None)
 
     def send_new(self, send: Callable[[Any], object]) -> None:
         self._effects.send = send
@@ -200,7 +201,12 @@ class EventSourcingWithIntents(EventSourcing):
 
 @contextmanager
 def followers_with_backlog(
-    directory: Path, events: Sequence[dict[str, Any]], send: Callable[[Any], object], count: int
+    directory: Path,
+    events: Sequence[dict[str, Any]],
+    send: Callable[[Any], object],
+    count: int,
+    *,
+    shares_commits: bool,
 ) -> Iterator[Callable[[], None]]:
     """Store a page of events in a stream for each order, and yield a function that sends them.
 
@@ -214,7 +220,11 @@ def followers_with_backlog(
         with ThreadPoolExecutor(count) as pool:
             list(pool.map(_send_share, followers, shares))
 
-    with closing(_Counters(settings(str(directory)))) as app, _followers(directory, app, send, count) as followers:
+    follower_class = EffectsWithSharedCommits if shares_commits else Effects
+    with (
+        closing(_Counters(settings(str(directory)))) as app,
+        _followers(follower_class, directory, app, send, count) as followers,
+    ):
         app.save(*_in_order_streams(events))
         yield send_all
 
@@ -238,7 +248,7 @@ def live_followers(
 
     with ExitStack() as stack:
         app = stack.enter_context(closing(_Counters(settings(str(directory)))))
-        followers = stack.enter_context(_followers(directory, app, send, count))
+        followers = stack.enter_context(_followers(Effects, directory, app, send, count))
         threads = [stack.enter_context(ThreadPoolExecutor(1)) for _ in followers]
         yield append
         for each in sends:
@@ -247,14 +257,14 @@ def live_followers(
 
 @contextmanager
 def _followers(
-    directory: Path, app: Application[UUID], send: Callable[[Any], object], count: int
+    follower_class: type[Effects], directory: Path, app: Application[UUID], send: Callable[[Any], object], count: int
 ) -> Iterator[list[Effects]]:
     with ExitStack() as stack:
         followers = []
         for number in range(count):
             own_directory = directory / str(number)
             own_directory.mkdir()
-            follower = Effects(str(own_directory), app, send)
+            follower = follower_class(str(own_directory), app, send)
             stack.callback(follower.close)
             followers.append(follower)
         yield followers

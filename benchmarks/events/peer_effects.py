@@ -19,16 +19,28 @@ from eventsourcing.system import Follower, ProcessingJob
 class Effects(Follower[UUID]):
     """A follower that calls `send` with each event. On SQLite, each application needs a file of its own.
 
-    It stores an outcome together with the next event's intent, so a backlog takes one commit per effect.
+    It commits an intent before each effect, and the outcome after it.
     """
 
     def __init__(self, directory: str, leader: Application[UUID], send: Callable[[Any], object]) -> None:
         path = Path(directory, "effects.db")
         super().__init__({"PERSISTENCE_MODULE": "eventsourcing.sqlite", "SQLITE_DBNAME": str(path)})
         self.send = send
-        self._unsent: deque[Any] = deque()
         self.pull_section_size = leader.log_section_size
         self.follow(leader.name, leader.notification_log)
+
+    def policy(self, domain_event: Any, processing_event: ProcessingEvent[UUID]) -> None:
+        """Commit the intent, and run the effect. The library commits its outcome with the tracking record."""
+        # This raises IntegrityError if an earlier attempt was interrupted, so no read is needed.
+        self.save(_intent(domain_event))
+        result = self.send(domain_event.data)
+        processing_event.collect_events(_outcome(domain_event, result))
+
+
+class EffectsWithSharedCommits(Effects):
+    """Stores an outcome together with the next event's intent, so that a backlog takes one commit per effect."""
+
+    _unsent: deque[Any]
 
     def convert_notifications(
         self, leader_name: str, notifications: Iterable[Notification]
@@ -37,7 +49,6 @@ class Effects(Follower[UUID]):
         jobs: list[Any] = super().convert_notifications(leader_name, notifications)
         self._unsent = deque(event for event, _ in jobs)
         if self._unsent:
-            # This raises IntegrityError if an earlier attempt was interrupted, so no read is needed.
             self.save(_intent(self._unsent[0]))
         return jobs
 
@@ -45,9 +56,7 @@ class Effects(Follower[UUID]):
         """Run the effect. The library commits its outcome and the next intent with the tracking record."""
         result = self.send(domain_event.data)
         self._unsent.popleft()
-        key = _key(domain_event)
-        outcome = _Performed(originator_id=key, originator_version=2, timestamp=datetime.now(UTC), result=result)
-        processing_event.collect_events(outcome)
+        processing_event.collect_events(_outcome(domain_event, result))
         if self._unsent:
             processing_event.collect_events(_intent(self._unsent[0]))
 
@@ -58,6 +67,10 @@ def _key(event: Any) -> UUID:
 
 def _intent(event: Any) -> DomainEvent:
     return _Intended(originator_id=_key(event), originator_version=1, timestamp=datetime.now(UTC))
+
+
+def _outcome(event: Any, result: object) -> DomainEvent:
+    return _Performed(originator_id=_key(event), originator_version=2, timestamp=datetime.now(UTC), result=result)
 
 
 class _Intended(DomainEvent):

@@ -227,7 +227,7 @@ class JournalStore(Store):
         return committed.sequence - 1
 
     @cached_property
-    def _app(self) -> journal.App:
+    def _app(self) -> "journal.App":  # Without the quotes, the default suite would import `App`.
         self._journal.close()  # A process can open a directory only once.
         app = self._resources.enter_context(closing(journal.App(self._location, events=dict, concurrency=self._slots)))
         self._journal = app.journal

@@ -1,4 +1,4 @@
-"""The systems that the `events` and `local` suites compare, by name."""
+"""The systems that the `events`, `local` and `reactions` suites compare, by name."""
 
 from collections.abc import Callable
 
@@ -11,7 +11,9 @@ def open_store(system: str, location: str) -> Store:
         from benchmarks.events.peer import EventSourcing, EventSourcingWithIntents
 
         if system.endswith("with intents"):
-            return EventSourcingWithIntents(location)
+            return EventSourcingWithIntents(location, shares_commits=False)
+        if system.endswith("with shared commits"):
+            return EventSourcingWithIntents(location, shares_commits=True)
         return EventSourcing(location, functions=system.endswith("with functions"))
     classes: dict[str, Callable[[str], Store]] = {"journal": JournalStore, "SQLite": SQLite, "bare LMDB": BareLMDB}
     return classes[system](location)

@@ -8,22 +8,18 @@ import sys
 from contextlib import closing
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 
 import pytest
-from eventsourcing.persistence import IntegrityError
 
+from benchmarks.events.peer import followers_with_backlog
 from benchmarks.events.systems import open_store
+from benchmarks.instant import EQUAL_PEER, SHARING_PEER
 
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
-EFFECTS = [
-    "Effects in `consume`",
-    "Effects in reactions",
-    "Effects in reactions, 32 slots",
-    "Effects in reactions, `async def`",
-    "One live event, in a consumer",
-    "One live event, in the caller",
-]
+EFFECTS = ["Effects in `consume`", "One live event, in a consumer", "One live event, in the caller"]
+REACTIONS = {"Effects in reactions", "Effects in reactions, 32 slots", "Effects in reactions, `async def`"}
 START = "Process start to first `recover`"
 
 pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
@@ -41,20 +37,24 @@ def run_with_only(packages: list[str], directory: Path, *suites: str) -> subproc
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
-def compared_rows(output: str, caption: str) -> set[str]:
+def compared_rows(output: str, caption: str, containing: str = "") -> set[str]:
     """Return the labels of the rows that have a ratio, in the table after a caption."""
     table = output.partition(caption)[2].split("\n\n")[1]
-    return {row.split("|")[1].strip() for row in table.splitlines() if " / **" in row}
+    return {row.split("|")[1].strip() for row in table.splitlines() if " / **" in row and containing in row}
 
 
-def test_default_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
+def test_default_suite_needs_neither_other_packages_nor_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
+
     result = run_with_only(DEPENDENCIES, tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert "1 of 12: Append" in result.stderr
+    assert " journal._core" in result.stderr
+    assert " journal.app" not in result.stderr
+    assert "1 of 9: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
-    assert result.stdout.count("\n| ---") == 4
+    assert result.stdout.count("\n| ---") == 6
     assert "Equal work" not in result.stdout
     assert compared_rows(result.stdout, "The price of a mirror") == {"One caller", "32 threads"}
     assert re.search(r"Median delay, ms +\| \d", result.stdout)
@@ -68,17 +68,34 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 
     assert result.returncode == 0, result.stderr
     assert compared_rows(result.stdout, "without INFO lines") >= {"Append", *EFFECTS}
-    assert compared_rows(result.stdout, "Equal work") == {START, *EFFECTS}
-    assert compared_rows(result.stdout, "An ordered backlog") == {"`concurrency=1`", "`concurrency=2`"}
+    assert compared_rows(result.stdout, "Equal work", "Two") == {START, *EFFECTS}
+    assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consume`"}
+    for commits in ("Two", "One, shared"):
+        assert compared_rows(result.stdout, "An ordered backlog", commits) == {"`concurrency=1`", "`concurrency=2`"}
+    _, first_caption, first_table, second_caption, *_ = result.stdout.split("\n\n")
+    assert first_caption.startswith("A few slow effects")
+    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", first_table) == ["journal", "eventsourcing"]
+    assert second_caption.startswith("An ordered backlog")
 
 
-def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp_path: Path) -> None:
+def test_reactions_suite_reports_each_row_in_each_table(tmp_path: Path) -> None:
+    result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "reactions")
+
+    assert result.returncode == 0, result.stderr
+    assert compared_rows(result.stdout, "without INFO lines") == REACTIONS
+    assert compared_rows(result.stdout, "Equal work", "Two") == REACTIONS
+    assert compared_rows(result.stdout, "Equal work", "One, shared") == REACTIONS
+    assert compared_rows(result.stdout, "The cost of logging") == REACTIONS
+
+
+@pytest.mark.parametrize("system", [EQUAL_PEER, SHARING_PEER])
+def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp_path: Path, system: str) -> None:
     def count_records() -> int:
         with closing(sqlite3.connect(tmp_path / "effects.db")) as database:
             return len(database.execute("SELECT * FROM stored_events").fetchall())
 
     counts_during_effects: list[int] = []
-    with closing(open_store("eventsourcing with intents", str(tmp_path))) as store:
+    with closing(open_store(system, str(tmp_path))) as store:
         store.append("orders", ["first", "second"], 0)
         store.send_new(lambda _: counts_during_effects.append(count_records()))
 
@@ -86,21 +103,43 @@ def test_peer_with_equal_work_commits_intent_before_effect_and_outcome_after(tmp
     assert count_records() == 4
 
 
-def test_peer_with_equal_work_commits_an_outcome_only_with_the_next_intent(tmp_path: Path) -> None:
-    refuse_third_record = """
-        CREATE TRIGGER refuse BEFORE INSERT ON stored_events WHEN (SELECT count(*) FROM stored_events) = 2
-        BEGIN SELECT RAISE(ABORT, 'second intent'); END
-    """
-    with (
-        closing(open_store("eventsourcing with intents", str(tmp_path))) as store,
-        closing(sqlite3.connect(tmp_path / "effects.db")) as database,
-    ):
-        database.execute(refuse_third_record)
-        store.append("orders", ["first", "second"], 0)
-        with pytest.raises(IntegrityError, match="second intent"):
-            store.send_new(lambda _: None)
+@pytest.fixture
+def statements(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Collect the statements of all new SQLite connections."""
+    executed: list[str] = []
+    connect = sqlite3.connect
 
-        assert database.execute("SELECT count(*) FROM stored_events").fetchall() == [(1,)]
+    def connect_with_trace(*arguments: Any, **options: Any) -> Any:
+        connection = connect(*arguments, **options)
+        connection.set_trace_callback(executed.append)
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", connect_with_trace)
+    return executed
+
+
+@pytest.mark.parametrize("system, commits", [(EQUAL_PEER, 20), (SHARING_PEER, 11)])
+def test_peer_with_equal_work_makes_the_stated_commits(
+    tmp_path: Path, statements: list[str], system: str, commits: int
+) -> None:
+    with closing(open_store(system, str(tmp_path))) as store:
+        store.append("orders", range(10), 0)
+        statements.clear()
+        store.send_new(lambda _: None)
+
+    assert statements.count("COMMIT") == commits
+
+
+@pytest.mark.parametrize("shares_commits, commits", [(False, 20), (True, 11)])
+def test_peer_with_ordered_backlog_makes_the_stated_commits(
+    tmp_path: Path, statements: list[str], shares_commits: bool, commits: int
+) -> None:
+    events = [{"order": order} for order in range(10)]
+    with followers_with_backlog(tmp_path, events, lambda _: None, 1, shares_commits=shares_commits) as send_all:
+        statements.clear()
+        send_all()
+
+    assert statements.count("COMMIT") == commits
 
 
 def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
