@@ -25,7 +25,8 @@ FATES = {"succeed": 66, "refuse": 16, "reject": 5, "lose-request": 7, "lose-resp
 KILL_SHARE = 0.07
 KILL_DELAY_SECONDS_MAX = 0.003  # Long enough to record an outcome, and to save the cursor.
 SLOW_CALLS_MAX = 2  # for each shift, because each adds an event
-SLOW_POLLS = 12  # Long enough for a consumer to start a new event.
+SLOW_POLLS = 12  # Usually long enough for a consumer to start a new event.
+FIRST_POLLS_MAX = 6_000  # The first call of a history waits until that has happened.
 
 Service = Callable[[str, Clock], None]
 
@@ -69,7 +70,7 @@ class History:
         self._journal.recover(CONSUMER, intents=intents, start="beginning")
         # A saved failure keeps a consumer from reading on, and most later shifts begin with one.
         self._append("a")
-        self._work(Shift("consumer", concurrency=8, timeout=None), has_faults=True)
+        self._work(Shift("consumer", concurrency=8, timeout=None, awaits_call=True), has_faults=True)
         for _ in range(SHIFTS):
             for _ in range(self._random.randint(1, 3)):
                 self._append(self._random.choice("abc"))
@@ -114,7 +115,7 @@ class History:
         self._service.send((shift, self._clock.ahead_seconds))
         while isinstance(request := self._service.receive(), Request):
             if shift.route == "consumer":  # Beside `recover`, a new event may start without any reading on.
-                self._trace_reading_on(request)
+                self._note_reading_on(request)
             if shift.route != "recover" and shift.concurrency > 1 and self._delay(request):
                 self._service.send(Answer.PENDING)
                 continue
@@ -137,18 +138,22 @@ class History:
         if len(self._slow_calls) == SLOW_CALLS_MAX:
             return False
         self.model.trace.append(f"slow {self.model.events[request.position].name}.{request.step}")
-        stream = self._random.choice("abcdef")  # Half of these streams have no backlog to wait for.
-        self._slow_calls[request] = SlowCall(self._append(stream))
+        is_first_call = len(self.model.events) == 1
+        if is_first_call:
+            self._slow_calls[request] = SlowCall(self._append("b"), FIRST_POLLS_MAX)
+        else:
+            stream = self._random.choice("abcdef")  # Half of these streams have no backlog to wait for.
+            self._slow_calls[request] = SlowCall(self._append(stream))
         return True
 
-    def _trace_reading_on(self, request: Request) -> None:
-        """Trace the first request of an event that was appended during a call that is still running."""
+    def _note_reading_on(self, request: Request) -> None:
+        """Trace the first request of an event that was appended during a running call, and let that call end soon."""
         line = f"read-on {self.model.events[request.position].name}"
-        has_read_on = any(
-            each.appended == request.position and each.polls_left > 0 for each in self._slow_calls.values()
-        )
-        if has_read_on and line not in self.model.trace:
-            self.model.trace.append(line)
+        for call in self._slow_calls.values():
+            has_read_on = call.appended == request.position and call.polls_left > 0
+            if has_read_on and line not in self.model.trace:
+                self.model.trace.append(line)
+                call.polls_left = min(call.polls_left, SLOW_POLLS)
 
     def _kill(self, answer: Answer) -> None:
         """Kill the service before it has the answer, or while it acts on it."""

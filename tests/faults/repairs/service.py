@@ -11,6 +11,7 @@ from journal import Committed, Intent, Journal, NotPerformed, Retry, current_att
 from tests.faults.repairs.model import Answer, Kind
 from tests.support.processes import receive_from_parent, send_to_parent
 from tests.support.stubs import RecordingLogger
+from tests.support.threads import wait_for
 
 CONSUMER = "payouts"
 CONSUMER_SECONDS = 0.05  # No rule depends on how far a consumer gets in this time.
@@ -19,11 +20,15 @@ RETRY = Retry(initial=0.01, maximum=0.01)
 
 
 class Shift(NamedTuple):
-    """One call of `recover`, one `consumer` block, or both at once."""
+    """One call of `recover`, one `consumer` block, or both at once.
+
+    With `awaits_call`, the block lasts at least until its process has called the provider.
+    """
 
     route: str
     concurrency: int
     timeout: float | None
+    awaits_call: bool = False
 
 
 class Request(NamedTuple):
@@ -51,6 +56,7 @@ class Clock:
 
 _channel_lock = threading.Lock()
 _running: set[Request] = set()
+_has_called = threading.Event()
 
 
 def ask_parent(request: Request | None) -> object:
@@ -62,6 +68,7 @@ def ask_parent(request: Request | None) -> object:
 def wait_for_answer(request: Request) -> object:
     """Leave the channel to other calls while the answer is pending."""
     _running.add(request)
+    _has_called.set()
     while (answer := ask_parent(request)) is Answer.PENDING:
         time.sleep(POLL_SECONDS)
     _running.discard(request)
@@ -96,6 +103,8 @@ def work(j: Journal, shift: Shift) -> None:
     with contextlib.ExitStack() as stack:
         if shift.route != "recover":
             stack.enter_context(j.consumer(CONSUMER, intents=intents, concurrency=shift.concurrency, retry=RETRY))
+        if shift.awaits_call:
+            wait_for(_has_called)
         if shift.route == "consumer":
             time.sleep(shift.timeout or CONSUMER_SECONDS)
             while _running and shift.timeout is None:  # A consumer that is stopping would not read on.

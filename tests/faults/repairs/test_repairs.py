@@ -1,6 +1,5 @@
 """Whatever fails and whatever an operator does, each effect happens once and in order, or is given up."""
 
-from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -17,15 +16,9 @@ from tests.support.processes import Processes
 
 
 def test_sample_of_histories_breaks_no_rule(new_journal_location: Callable[[], str], processes: Processes) -> None:
-    counts: Counter[str] = Counter()
-    for seed in range(30):
-        counts += run_history(seed, new_journal_location(), processes)
-        # Whether a consumer reads on depends on timing, so a busy machine may need more than four histories.
-        if seed >= 3 and counts["read-on"]:
-            break
-
-    print(f"{seed + 1} histories: a consumer read on {counts['read-on']} times during {counts['slow']} slow calls")
-    assert counts["read-on"] > 0
+    for seed in range(4):
+        counts = run_history(seed, new_journal_location(), processes)
+        assert counts["read-on"] > 0
 
 
 def run_campaign(directory: Path, processes: Processes, service: Service) -> None:
