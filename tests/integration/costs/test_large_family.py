@@ -8,6 +8,7 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,11 +18,12 @@ from journal._runtime.handle import import_postgres
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import Pending, Receipt
 from journal.admin import Admin
+from journal.app.worker import dispatcher
 from tests.support.order_desk import Family, Order, OrderDesk, Setup
 
 SMALL = 70
 """More jobs than a batch has."""
-LARGE = int(os.environ.get("JOURNAL_FAMILY_JOBS", 3 * SMALL))
+LARGE = int(os.environ.get("JOURNAL_FAMILY_JOBS", 2 * SMALL))
 
 
 @dataclass
@@ -59,6 +61,12 @@ class Meter:
             self.costs.largest_commit = max(self.costs.largest_commit, size)
 
         return count
+
+
+@pytest.fixture(autouse=True)
+def _without_timed_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the worker poll only when it runs out of work. Otherwise, a slower machine would read more."""
+    monkeypatch.setattr(dispatcher, "time", SimpleNamespace(monotonic=lambda: 0.0))
 
 
 def shipments(ids: str, customers: str, count: int) -> list[Order]:
@@ -124,5 +132,5 @@ def test_larger_family_needs_no_larger_commit_and_no_more_work_per_job(
     large = measure(LARGE)
 
     assert 0 < large.largest_commit <= 1.2 * small.largest_commit
-    assert 0 < large.written / LARGE <= 1.2 * small.written / SMALL
-    assert 0 < large.read / LARGE <= 1.5 * small.read / SMALL
+    assert 0 < large.written / LARGE <= 1.1 * small.written / SMALL
+    assert 0 < large.read / LARGE <= 1.2 * small.read / SMALL

@@ -14,7 +14,6 @@ from journal import Committed, Intent
 from tests.support.stubs import LogLine, RecordingLogger
 from tests.support.threads import wait_for
 
-BATCHES = 100
 BATCH_EVENTS = 100
 WORKERS = 8
 
@@ -32,16 +31,22 @@ def measure() -> Usage:
 
 @pytest.mark.not_on("win32", reason="it has no /dev/fd")
 @pytest.mark.parametrize(
-    "store", ["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow(nightly=True)])]
+    "store, batches",
+    [
+        ("lmdb", 25),
+        pytest.param("lmdb", 100, marks=pytest.mark.slow(nightly=True)),
+        pytest.param("postgres", 100, marks=[pytest.mark.postgres, pytest.mark.slow(nightly=True)]),
+    ],
 )
-def test_round_of_10_000_events_stays_flat_and_logs_each_outcome_once(
-    store: str, tmp_path: Path, request: pytest.FixtureRequest
+def test_long_round_stays_flat_and_logs_each_outcome_once(
+    store: str, batches: int, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     location = request.getfixturevalue("postgres_url") if store == "postgres" else tmp_path / "journal"
     # The last effect of each batch runs until that of the next has started, so the round cannot end.
-    started = [threading.Event() for _ in range(BATCHES + 1)]
+    started = [threading.Event() for _ in range(batches + 1)]
     logged: list[int] = []
     usage: list[Usage] = []
+    early_batch, late_batch = batches // 5, batches - 1
 
     def bridge(batch: int) -> None:
         started[batch].set()
@@ -59,20 +64,21 @@ def test_round_of_10_000_events_stays_flat_and_logs_each_outcome_once(
     log = RecordingLogger(count)
     with journal.open(location, logger=log) as j:
         with j.consumer("sender", intents=intents, concurrency=WORKERS, ordered_by=lambda event: event.position // 2):
-            for batch in range(BATCHES):
+            for batch in range(batches):
                 op_ids = [*map(str, range(BATCH_EVENTS - 1)), "last"]
-                j.append_all(f"batch-{batch}", [(op_id, batch) for op_id in op_ids])
+                events = j.append_all(f"batch-{batch}", [(op_id, batch) for op_id in op_ids])
                 wait_for(started[batch])
-                if batch in (BATCHES // 5, BATCHES - 1):
+                if batch in (early_batch, late_batch):
+                    j.wait_for_cursor("sender", events[-2].position)  # Only the last effect is still running.
                     usage.append(measure())
-            assert j.cursor("sender") > j.head() // 2
-            started[BATCHES].set()
+            started[batches].set()
             j.wait_for_cursor("sender", j.head())
-        assert j.stats().effects == BATCHES * BATCH_EVENTS
+        assert j.stats().effects == batches * BATCH_EVENTS
 
     early, late = usage
     print(early, late, f"{len(logged)} lines")
-    assert sum(logged) == BATCHES * BATCH_EVENTS
-    assert late.memory_blocks - early.memory_blocks < 4_000  # One integer for each event would be 7,900.
+    assert sum(logged) == batches * BATCH_EVENTS
+    passed_events = (late_batch - early_batch) * BATCH_EVENTS
+    assert late.memory_blocks - early.memory_blocks < passed_events / 2  # Even an integer takes a block.
     assert late.threads - early.threads < WORKERS
     assert late.descriptors - early.descriptors <= 2

@@ -1,5 +1,6 @@
 """A routine call reads neither the past actions on a cursor nor all of its refusals."""
 
+import math
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +14,11 @@ from journal.admin import Admin
 from tests.integration.costs.calls import opened, receipt
 from tests.support.payouts import Payouts
 from tests.support.stubs import RecordingLogger, raising
+
+
+@pytest.fixture(autouse=True)
+def _without_timed_saves(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._core.consumers.cursor_rows.SAVE_SECONDS", math.inf)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
