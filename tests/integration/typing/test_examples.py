@@ -1,7 +1,9 @@
 """The programs that users copy pass the strict modes of mypy and pyright."""
 
+import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -9,7 +11,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files, write_files
+
+PAGES = [
+    "start/recover",
+    "start/state",
+    "start/server",
+    "jobs/tutorial",
+    "guides/results",
+    "guides/consumers",
+    "guides/webhooks",
+]
+"""The tutorials and service guides, which only mypy checks."""
 
 
 @pytest.fixture
@@ -22,12 +35,35 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+def write_package(page: Path, package: Path) -> None:
+    """Write the programs of `page` as a package, because several pages have files of the same name."""
+    package.mkdir()
+    with contextlib.chdir(package):
+        write_earlier_files(page)
+        write_files(page)
+    untitled = [block.text for block in read_blocks(page) if block.language == "python" and not block.title]
+    (package / "__main__.py").write_text("\n".join(untitled), encoding="utf-8")
+
+    files = list(package.glob("*.py"))
+    modules = "|".join(re.escape(file.stem) for file in files)
+    for file in files:
+        source = file.read_text(encoding="utf-8")
+        source = re.sub(rf"(?m)^from ({modules}) import", r"from .\1 import", source)
+        source = re.sub(rf"(?m)^import ({modules})$", r"from . import \1", source)
+        file.write_text(source, encoding="utf-8")
+        file.rename(file.with_stem(file.stem.replace(".", "_")))  # `gunicorn.conf` is not a module name.
+    (package / "__init__.py").touch()
+
+
 def check(*arguments: str) -> None:
     done = subprocess.run([sys.executable, "-m", *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_strict_mypy_accepts_the_examples(examples: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One run checks them all, because most of its time goes into the library and its dependencies."""
+    for name in PAGES:
+        write_package(ROOT / f"docs/{name}.md", examples / name.replace("/", "_"))
     monkeypatch.setenv("MYPYPATH", str(ROOT))
 
     # The library is checked with the project's own settings.
