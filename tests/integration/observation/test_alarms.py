@@ -191,7 +191,7 @@ def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualCl
         return [Intent(event.effect_key("post"), post, idempotent="forever", permanent=(RefusedError,))]
 
     def wait_for_failure_at(op_id: str) -> None:
-        wait_until(lambda: op_id in (Admin(j).status().cursors[1].key or ()))
+        wait_until(lambda: op_id in (Admin(j).status().cursors[1].key or ()), is_expensive=True)
 
     with (
         j.consumer("ann", stream="hooks/ann", intents=deliveries, start="beginning", retry=PATIENT),
@@ -201,7 +201,7 @@ def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualCl
             for number in range(11):
                 j.append("hooks/bob", {}, op_id=f"{day}-{number}")
                 j.append("hooks/ann", {}, op_id=f"{day}-{number}")
-            wait_until(lambda: Admin(j).status().cursors[0].position is None)
+            wait_until(lambda: Admin(j).status().cursors[0].position is None, is_expensive=True)
             wait_for_failure_at(f"{max(day - 2, 0)}-0")
             clock.advance(DAY)
             if day >= 2:  # A whole day's events expire, with no success between them.
