@@ -110,6 +110,7 @@ def test_worker_finishes_its_running_effect_on_sigterm() -> None:
 
 
 def test_worker_starts_and_retries_an_event_that_intents_rejects() -> None:
+    edit("gunicorn.conf.py", "timeout=2", f"timeout={WAIT_SECONDS}")  # `recover` must meet the error first.
     edit("payments.py", "    key = ", "    assert next(answers, True)\n    key = ")
     extend("payments.py", "answers = iter([False])\n")
     mailer = FakeProvider("mail.db")

@@ -11,6 +11,7 @@ import pytest
 
 from journal.testing import FakeProvider
 from tests.integration.docs.pages import ROOT, edit, read_blocks, write_files
+from tests.support import cli
 
 README = ROOT / "README.md"
 ORDER_FROM_THE_SERVER = """
@@ -60,7 +61,7 @@ def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
     python("-c", ORDER_FROM_THE_SERVER)
 
     assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
-    assert "no differences found" in python("-m", "journal", "audit", "logs", "shop.journal", "shop.log")
+    assert "no differences found" in cli.run("audit", "logs", "shop.journal", "shop.log").stdout
 
 
 @pytest.mark.parametrize(

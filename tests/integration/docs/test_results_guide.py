@@ -2,7 +2,6 @@
 
 import asyncio
 import importlib
-import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import timedelta
@@ -12,10 +11,10 @@ from pathlib import Path
 import pytest
 
 import journal
+from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, write_files
 
-PATH = "machines.journal"
 PUBLISHED_AND_DESTROYED = "publishing 192.0.2.1\ndestroying vm-7\n"
 
 
@@ -32,15 +31,11 @@ def j(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: ManualClock) -> It
     edit("cloud.py", "import msgspec", "import msgspec, os")
     edit("cloud.py", "    return ", "    if os.path.exists('down'): raise OSError\n    return ")
     monkeypatch.syspath_prepend(tmp_path)
-    with journal.open(PATH, clock=clock) as opened:
+    with journal.open("machines.journal", clock=clock) as opened:
         opened.append("7", "ordered", op_id="order")
         yield opened
     for module in tmp_path.glob("*.py"):
         sys.modules.pop(module.stem, None)
-
-
-def run(*arguments: str) -> None:
-    subprocess.check_output([sys.executable, "-m", "journal", *arguments])
 
 
 def recover(j: journal.Journal) -> journal.Settled:
@@ -67,7 +62,7 @@ def test_cancellation_of_a_refused_order_does_nothing(j: journal.Journal, is_dis
     Path("down").touch()
     assert recover(j).failed_permanently == 1
     if is_dismissed:
-        run("skip", PATH, "machines", "1", "--dismiss", "--reason", "no capacity")
+        Admin(j).dismiss_event("machines", 1, actor="ann", reason="no capacity")
     j.append("7", "cancelled", op_id="cancellation")
 
     settled = recover(j)
@@ -79,12 +74,12 @@ def test_cancellation_waits_for_a_skipped_order(j: journal.Journal, capfd: pytes
     Path("down").touch()
     j.append("7", "cancelled", op_id="cancellation")
     recover(j)
-    run("skip", PATH, "machines", "1", "--force", "--reason", "down")
+    Admin(j).skip_event("machines", 1, force=True, actor="ann", reason="down")
     with pytest.raises(RuntimeError, match="not known to exist"):
         recover(j)
 
     Path("down").unlink()
-    run("retry", PATH, "1", "--consumer", "machines", "--reason", "up")
+    Admin(j).retry_consumer("machines", skipped=1, actor="ann", reason="up")
 
     assert recover(j).stopped is None
     assert capfd.readouterr().out == PUBLISHED_AND_DESTROYED

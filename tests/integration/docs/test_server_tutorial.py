@@ -25,6 +25,7 @@ from tests.integration.docs.pages import (
     write_files,
 )
 from tests.integration.docs.processes import WAIT_SECONDS, serve
+from tests.support import cli
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/start/server.md"
@@ -72,6 +73,11 @@ def wait_for_server_log(text: str, count: int) -> None:
     wait_until(lambda: read("gunicorn.log").count(text) >= count)
 
 
+def create_journal() -> None:
+    Path("disk1").mkdir()
+    journal.open("disk1/shop.journal").close()
+
+
 def last_position() -> int:
     with journal.open("disk1/shop.journal") as j:
         return list(j.read())[-1].position
@@ -114,11 +120,12 @@ def test_each_order_is_charged_once_through_kills_and_a_deployment() -> None:
         wait_for_consumer()
 
         assert read("charges.txt") == "order-5 500\norder-6 700\n"
-        assert shell("journal status disk1/shop.journal").returncode == 0
+        assert cli.run("status", "disk1/shop.journal").exit_code == 0
 
 
 def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
-    run_commands(CREATE)
+    create_journal()
+    edit("startup.py", "timeout=2", f"timeout={WAIT_SECONDS}")  # `recover` must reach the event on a busy machine too.
     edit("payments.py", "    def charge()", "    assert total < 1000, 'too expensive'\n\n    def charge()")
     # The second tutorial's script stores such an event before the server starts.
     edit("buy.py", "buy.journal", "disk1/shop.journal")
@@ -132,17 +139,17 @@ def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
         assert "recovery failed: AssertionError" in read("shop.log")
         client.put("/orders/6/items/1?cents=700")
         assert client.put("/orders/6/checkout").status_code == 202
-        assert "too expensive" in shell("journal status disk1/shop.journal").stdout
+        wait_until(lambda: "too expensive" in cli.run("status", "disk1/shop.journal").stdout, is_expensive=True)
 
-        skipped = shell(f"journal skip disk1/shop.journal payments {bad_position} --reason invalid")
-        assert skipped.returncode == 0, skipped.stderr
+        skipped = cli.run("skip", "disk1/shop.journal", "payments", bad_position, "--reason", "invalid")
+        assert skipped.exit_code == 0, skipped.stderr
         wait_for_consumer()
 
     assert read("charges.txt") == "order-6 700\n"
 
 
 def test_server_ends_if_its_consumer_raises() -> None:
-    run_commands(CREATE)
+    create_journal()
 
     with journal.open("disk1/shop.journal") as j, serve("server:api") as (server, client):
         client.put("/orders/5/items/1?cents=500")

@@ -19,6 +19,7 @@ import pytest
 import journal
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python
+from tests.support import cli
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/guides/webhooks.md"
@@ -91,6 +92,13 @@ def outcome(j: journal.Journal, event: journal.Committed) -> tuple[str, int]:
     return record.phase, record.attempts
 
 
+def read_status() -> str:
+    """Return the output of `journal status`, and check that no operator is needed."""
+    result = cli.run("status", JOURNAL)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
 def read_log() -> str:
     return Path("sender.log").read_text(encoding="utf-8")
 
@@ -134,9 +142,8 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
         wait_until(lambda: endpoints.accepted)
         wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().attempts)
         publish("bob", "order-3")
-        # The exit status is 0, because no operator is needed.
         # The error is not shown while the next attempt is running.
-        wait_until(lambda: "503 Service" in subprocess.check_output(["journal", "status", JOURNAL], text=True))
+        wait_until(lambda: "503 Service" in read_status(), is_expensive=True)
         stop(sender)
     assert endpoints.accepted == [("ann", "order-2")]
 
@@ -202,14 +209,13 @@ def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -
         assert [outcome(j, event) for event in events] == [("failed", 3), ("accepted", 2), ("accepted", 1)]
 
 
-@pytest.mark.parametrize("body", ["broken", "bomb"])
-def test_only_the_status_of_a_response_is_read(endpoints: Endpoints, body: str) -> None:
-    if body == "bomb":
-        header, content = "Content-Encoding: gzip, gzip", gzip.compress(gzip.compress(bytes(BOMB_BYTES)))
-    else:
-        header, content = "Content-Length: 100", b"too short"
-    answers = [response(status, header, content) for status in (200, 404, 500, 200)]
-    orders = ["accepted", "refused", "retried"]
+def test_only_the_status_of_a_response_is_read(endpoints: Endpoints) -> None:
+    bodies = {
+        "broken": ("Content-Length: 100", b"too short"),
+        "bomb": ("Content-Encoding: gzip, gzip", gzip.compress(gzip.compress(bytes(BOMB_BYTES)))),
+    }
+    answers = [response(status, *body) for body in bodies.values() for status in (200, 404, 500, 200)]
+    orders = [f"{name}-{fate}" for name in bodies for fate in ("accepted", "refused", "retried")]
     endpoints.answers = dict.fromkeys(orders, lambda: answers.pop(0) if answers else response(200))
     endpoints.register("ann")
     program = f"""
@@ -225,7 +231,7 @@ assert peak < {BOMB_BYTES}, peak
         wait_for_delivery(j, events[-1])
         stop(sender)
 
-        assert [outcome(j, event) for event in events] == [("accepted", 1), ("failed", 1), ("accepted", 2)]
+        assert [outcome(j, event) for event in events] == [("accepted", 1), ("failed", 1), ("accepted", 2)] * 2
 
 
 def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: Endpoints) -> None:
@@ -240,6 +246,7 @@ def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: E
     edit("sender.py", "= 24 * 3600", "= 0")
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        wait_for_delivery(j, next(j.read("hooks/ann")))  # While this event waits, the cleanup deletes nothing newer.
         wait_for_delivery(j, append(j, "bob", "order-3"))
         event = append(j, "ann", "order-4")
         wait_until(lambda: "the cleanup failed" in read_log() or sender.poll())
