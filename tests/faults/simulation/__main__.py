@@ -2,7 +2,6 @@
 
 import argparse
 import sys
-import time
 from collections import Counter
 
 from tests.faults.simulation.commands import CommandSimulation
@@ -22,10 +21,7 @@ def main() -> None:
     parser.add_argument("workload", choices=[*WORKLOADS, "composition"])
     parser.add_argument("--seed", type=int, help="print the trace of this seed, or its reduced application")
     parser.add_argument("--first", type=int, default=0, help="the first seed to try")
-    parser.add_argument(
-        "--seconds", type=float, default=60, help="the CPU time to spend on any workload but composition"
-    )
-    parser.add_argument("--count", type=int, default=1_000, help="the number of seeds to try for composition")
+    parser.add_argument("--count", type=int, default=1_000, help="the number of seeds to try")
     options = parser.parse_args()
     if options.workload == "composition":
         if options.seed is None:
@@ -42,14 +38,13 @@ def main() -> None:
         finally:
             print(*simulation.trace, sep="\n")
         return
-    seed, steps, end = options.first, 0, time.process_time() + options.seconds
+    steps = 0
     coverage: Counter[str] = Counter()
-    while time.process_time() < end:
+    for seed in range(options.first, options.first + options.count):
         simulation = workload(seed)
         steps += simulation.run()
         coverage.update(simulation.coverage)
-        seed += 1
-    print(f"{seed - options.first} seeds from {options.first}, {steps:,} steps: no violations")
+    print(f"{options.count} seeds from {options.first}, {steps:,} steps: no violations")
     for situation, count in coverage.items():
         print(f"{situation}: {count:,}")
 
