@@ -186,10 +186,12 @@ def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
     monkeypatch.setattr("journal._core.consumers.positions.SKIP_RECORDS", 150)
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(60)])
     before = j.stats().commits
-    consume(j, send := Stub("sent"))
-    j.wait_for_cursor("mail", last.position)
+    with monkeypatch.context() as patch:
+        patch.setattr("journal._core.consumers.cursor_rows.SAVE_SECONDS", 3600)  # Timed saves would vary the count.
+        consume(j, send := Stub("sent"))
+        j.wait_for_cursor("mail", last.position)
     assert send.count == 60
-    assert j.stats().commits - before <= 2 * 60 + 30  # The cursor is also saved every second.
+    assert j.stats().commits - before <= 2 * 60 + 6  # The consumer also takes its cursor, and saves it.
 
     j.step("unrelated", int)
     before = j.stats().commits

@@ -131,6 +131,6 @@ def test_larger_family_needs_no_larger_commit_and_no_more_work_per_job(
     small = measure(SMALL)
     large = measure(LARGE)
 
-    assert 0 < large.largest_commit <= 1.2 * small.largest_commit
+    assert 0 < large.largest_commit <= 1.1 * small.largest_commit
     assert 0 < large.written / LARGE <= 1.1 * small.written / SMALL
     assert 0 < large.read / LARGE <= 1.2 * small.read / SMALL

@@ -33,7 +33,7 @@ def measure() -> Usage:
 @pytest.mark.parametrize(
     "store, batches",
     [
-        ("lmdb", 25),
+        ("lmdb", 50),
         pytest.param("lmdb", 100, marks=pytest.mark.slow(nightly=True)),
         pytest.param("postgres", 100, marks=[pytest.mark.postgres, pytest.mark.slow(nightly=True)]),
     ],

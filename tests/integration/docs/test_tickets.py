@@ -120,7 +120,7 @@ def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.Monk
 
 
 def test_one_command_serves_concurrent_bookings_with_complete_json_logs(start: Callable[..., Server]) -> None:
-    cli.run("store", "migrate", "--create", "tickets.journal")
+    assert cli.run("store", "migrate", "--create", "tickets.journal").exit_code == 0
     with start("run.py") as server:
         server.wait_until_paid(*book_32_at_once(server))
 
