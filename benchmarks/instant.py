@@ -56,7 +56,7 @@ def print_tables(
 
     print(f"\nThe stores are in {options.disk.parent}, where one flush took {flush_seconds * 1000:.2f} ms.")
     print(f"Effects take no time in these workloads, and a backlog has {backlog} events.")
-    print(f"Each row repeats its rounds for up to {ROW_SECONDS} seconds, so rely on the ratios.")
+    print("Each row has only a few short rounds, so rely on the ratios.")
     _print_rates(results, peer_version)
     _print_equal_work(results)
     _print_logging(results)

@@ -121,7 +121,8 @@ def _print_delays(options: measure.Options, results: Results) -> None:
         "\nMilliseconds from the time at which an append is due until its effect starts,"
         f" over {count:,} events. Lower is better."
         "\nThe journal uses LMDB with INFO lines, and eventsourcing uses SQLite. Both save intents and outcomes."
-        f" {measure.flush_time(options.disk)}",
+        f" {measure.flush_time(options.disk)}"
+        "\nOur own code divides the streams among the followers. Each failure is placed within a slow effect.",
         ["System", "Failures", "Median", "90th percentile", "99th percentile", "Maximum"],
         rows,
     )
