@@ -60,5 +60,6 @@ def test_compaction_that_ignores_skipped_events_loses_one(
 ) -> None:
     monkeypatch.setattr(compaction, "first_skip", lambda *_: None)
 
-    with pytest.raises(ViolationError, match=r"^lost"):
+    # If a retry of the lost event is queued, the model notices as soon as a later retry passes it.
+    with pytest.raises(ViolationError, match=r"^(lost|retry out of order)"):
         run_campaign(tmp_path, processes, serve)
