@@ -23,6 +23,8 @@ EQUAL_PEER = "eventsourcing with intents"
 SHARING_PEER = "eventsourcing with shared commits"
 PEER_COMMITS = {EQUAL_PEER: "Two", SHARING_PEER: "One, shared"}
 ROW_SECONDS = 2.5
+BACKLOG_ROW_SECONDS = 7.5
+"""A round of five systems can take a second, and the median of three rounds is too noisy."""
 BACKLOG_FLUSH_SECONDS = 0.1
 """The longest time that one flush for each event of a backlog may take."""
 BACKLOG_EVENTS_MIN = 2

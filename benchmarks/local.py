@@ -1,7 +1,7 @@
 """The default suite: effects, `recover` and appends on local files. It needs only the library's own dependencies.
 
-It must end within two minutes on two slow cores. Its fixed times add up to 85 seconds: 49 for the slow effects, 7 for
-the ordered backlog, 10 for the sustained loads, 15 for the instant workloads and 4 for the mirror.
+It must end within two minutes on two slow cores. Its fixed times add up to 90 seconds: 49 for the slow effects, 7 for
+the ordered backlog, 10 for the sustained loads, 20 for the instant workloads and 4 for the mirror.
 """
 
 import os
@@ -53,7 +53,7 @@ def _workloads(backlog: int) -> list[Workload]:
         short("append", "Append", append, appenders),
         short("threads", f"Append from {THREADS} threads", partial(append, threads=THREADS), appenders),
         short("batch", f"Append {BATCH_EVENTS} at once", partial(append, batch=BATCH_EVENTS), appenders),
-        Workload("consume", "Effects in `consume`", consume),
+        Workload("consume", "Effects in `consume`", consume, seconds=instant.BACKLOG_ROW_SECONDS),
         Workload("live", "One live event, in a consumer", partial(live, in_background=True), live_systems),
         Workload("live", "One live event, in the caller", partial(live, in_background=False), live_systems),
         short("recover", "`recover`, new events", partial(recover, settled=False), (JOURNAL, LOGGING)),

@@ -16,8 +16,9 @@ def run(options: measure.Options) -> None:
 
 def _workloads(backlog: int) -> list[Workload]:
     reactions = partial(instant.in_store, workloads.reactions, count=backlog)
+    row = partial(Workload, seconds=instant.BACKLOG_ROW_SECONDS)
     return [
-        Workload("plain", "Effects in reactions", reactions),
-        Workload("slots", f"Effects in reactions, {MANY_SLOTS} slots", partial(reactions, slots=MANY_SLOTS)),
-        Workload("async", "Effects in reactions, `async def`", partial(reactions, is_async=True)),
+        row("plain", "Effects in reactions", reactions),
+        row("slots", f"Effects in reactions, {MANY_SLOTS} slots", partial(reactions, slots=MANY_SLOTS)),
+        row("async", "Effects in reactions, `async def`", partial(reactions, is_async=True)),
     ]
