@@ -35,17 +35,11 @@ def figure(cell: str) -> str:
 
 
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
-    def versions(*suites: str) -> set[str]:
-        return {
-            read(f"benchmarks/results/{suite}.md").split("Measured with version ")[1].split()[0] for suite in suites
-        }
+    results = [path.read_text(encoding="utf-8") for path in (ROOT / "benchmarks/results").glob("*.md")]
+    [version] = {text.split("Measured with version ")[1].split()[0] for text in results}
 
-    [newer] = versions("tail", "recover")
-    [older] = versions("default", "events", "jobs", "kill", "lock", "mirror", "unit")
-
-    assert f"A consumer of {newer} " in prose(COMPARISON)
-    assert f"below were measured with {older}." in prose(COMPARISON)
-    assert f"were measured with {older} " in prose(JOBS)
+    assert f"were measured with {version} " in prose(COMPARISON)
+    assert f"were measured with {version} " in prose(JOBS)
 
 
 def test_delays_with_slow_effects_match() -> None:
@@ -88,14 +82,14 @@ def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
     quoted = table(COMPARISON, "### Effects that take time")
     results = saved("default", "An ordered backlog")
 
-    assert [(*row[:2], figure(row[-1])) for row in quoted] == [(*row[:2], figure(row[-1])) for row in results]
+    assert [(*row[:3], figure(row[-1])) for row in quoted] == [(*row[:3], figure(row[-1])) for row in results]
 
 
 def test_every_ratio_with_equal_work_is_quoted() -> None:
-    results = [[label, figure(quiet), figure(logged)] for label, _, _, quiet, logged in saved("default", "Equal work")]
-    reactions = [quiet for label, quiet, _ in results if "reactions" in label]
+    results = [[*row[:2], *map(figure, row[-2:])] for row in saved("default", "Equal work")]
+    reactions = [figure(row[-2]) for row in saved("reactions", "Equal work")]
 
-    assert table(COMPARISON, "### With equal work") == [row for row in results if "reactions" not in row[0]]
+    assert table(COMPARISON, "### With equal work") == results
     assert f"reactions had {min(reactions)} to {max(reactions)} of the rate" in prose(JOBS)
 
 
