@@ -90,9 +90,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--mirror", action="store_true", help="Force a mirror on in all contract tests on LMDB.")
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    if is_default_run(config):  # Most objects die with their short test, so frequent collections find little.
-        gc.set_threshold(GC_THRESHOLD)
+def pytest_configure() -> None:
+    gc.set_threshold(GC_THRESHOLD)  # Most objects die with their test, so frequent collections find little.
     # Subprocesses must import this checkout even if another version is installed.
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))
     os.environ.pop("JOURNAL_LOG", None)  # The tests' commands must not write to an operator's log.
