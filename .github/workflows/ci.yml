@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [package, lint, docs]
+        part: [package, lint, other-types, docs]
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:

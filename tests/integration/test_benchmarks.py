@@ -78,6 +78,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     assert second_caption.startswith("An ordered backlog")
 
 
+@pytest.mark.slow(nightly=True)
 def test_reactions_suite_reports_each_row_in_each_table(tmp_path: Path) -> None:
     result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "reactions")
 
@@ -142,6 +143,7 @@ def test_peer_with_ordered_backlog_makes_the_stated_commits(
     assert statements.count("COMMIT") == commits
 
 
+@pytest.mark.slow(nightly=True)
 def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path, "kill", "--only", "lookup")
 
@@ -150,6 +152,7 @@ def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -
     assert "| No key, but a lookup | 1 | 1 |\n" in result.stdout
 
 
+@pytest.mark.slow(nightly=True)
 def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None:
     result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "tail")
 
@@ -159,6 +162,7 @@ def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None
     assert re.findall(r"Under ([\d.]+): ", result.stdout) == ["30", "0.1"]
 
 
+@pytest.mark.slow(nightly=True)
 def test_recover_suite_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
     arguments = ["recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
 
