@@ -1,9 +1,10 @@
 """An operator unblocks consumers with only the commands that `journal status` prints."""
 
+import os
 import shlex
-import subprocess
-import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -14,6 +15,7 @@ import journal
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
+from tests.support.interpreter import Interpreter
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
 from tests.support.threads import BackgroundCall, wait_until
@@ -32,24 +34,35 @@ def receipts(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest
     return Receipts(url, "Ann's $receipts")
 
 
-def execute(arguments: list[str], exit_code: int, answers: str = "") -> str:
-    """Run a command in another process, because the consumer has the journal open in this one."""
-    result = subprocess.run(
-        [sys.executable, "-m", *arguments], input=answers, capture_output=True, text=True, check=False
-    )
-    output = result.stdout + result.stderr
-    assert result.returncode == exit_code, output
-    assert output.replace("\n", "").isprintable()
-    return output
+class Terminal:
+    """Runs commands in another process, because the consumer has the journal open in this one."""
+
+    def __init__(self, interpreter: Interpreter) -> None:
+        self._interpreter = interpreter
+        interpreter.run("from tests.support.cli import CliRunner, app")
+
+    def status(self, receipts: Receipts, exit_code: int) -> str:
+        return self._execute(["status", str(receipts.location)], exit_code)
+
+    def paste(self, output: str, command: str, answers: str = "") -> str:
+        line = next(line for line in output.splitlines() if line.startswith(f"    journal {command} "))
+        return self._execute(shlex.split(line)[1:], 0, answers)
+
+    def _execute(self, arguments: list[str], exit_code: int, answers: str = "") -> str:
+        credentials = {name: os.environ.get(name) for name in ("PGUSER", "PGPASSWORD")}
+        options = {"input": answers, "env": credentials, "catch_exceptions": False}
+        self._interpreter.run(f"result = CliRunner().invoke(app, {arguments!r}, **{options!r})")
+        output: str = self._interpreter.evaluate("result.output")
+        assert self._interpreter.evaluate("result.exit_code") == exit_code, output
+        assert output.replace("\n", "").isprintable()
+        return output
 
 
-def status(receipts: Receipts, exit_code: int) -> str:
-    return execute(["journal", "status", str(receipts.location)], exit_code)
-
-
-def paste(output: str, command: str, answers: str = "") -> str:
-    line = next(line for line in output.splitlines() if line.startswith(f"    journal {command} "))
-    return execute(shlex.split(line), 0, answers)
+@pytest.fixture(scope="module")
+def terminal() -> Iterator[Terminal]:
+    """Provide one process for all tests, because starting it takes far longer than a command."""
+    with closing(Interpreter()) as interpreter:
+        yield Terminal(interpreter)
 
 
 def metric(j: journal.Journal, name: str, **labels: str) -> float | None:
@@ -58,57 +71,57 @@ def metric(j: journal.Journal, name: str, **labels: str) -> float | None:
     return registry.get_sample_value(name, {"path": j.path, "cursor": status_of(j).name, **labels})
 
 
-def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts) -> None:
+def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order("gone", "ann")
     with receipts.running() as j:
         wait_until_stuck(j, "failed")
         assert metric(j, "journal_consumer_stuck", reason="failed") == 1
-        output = status(receipts, 1)
+        output = terminal.status(receipts, 1)
         assert "may have happened" not in output
-        paste(output, "skip")
+        terminal.paste(output, "skip")
         wait_until_current(j)
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
         assert metric(j, "journal_consumer_stuck", reason="failed") is None
         assert metric(j, "journal_consumer_skipped_events") == 1
 
         receipts.refused.clear()
-        paste(status(receipts, 0), "retry")
+        terminal.paste(terminal.status(receipts, 0), "retry")
         wait_until(lambda: not status_of(j).skipped)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
 
 
-def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts) -> None:
+def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order(7, "ann")
     with receipts.running() as j:
         wait_until_stuck(j, "error")
-        paste(status(receipts, 1), "skip")
+        terminal.paste(terminal.status(receipts, 1), "skip")
         wait_until_current(j)
-        assert "Event 'order-7'" in status(receipts, 0)
+        assert "Event 'order-7'" in terminal.status(receipts, 0)
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
 
 
-def test_hung_call_names_its_process_and_is_resolved_after_a_restart(receipts: Receipts) -> None:
+def test_hung_call_names_its_process_and_is_resolved_after_a_restart(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order("ann")
     with receipts.hanging() as pid:
-        output = status(receipts, 1)
+        output = terminal.status(receipts, 1)
         assert f":{pid}\n" in output
         assert "    journal skip" not in output
     with receipts.running() as j:
         wait_until_stuck(j, "uncertain")
-        assert "later effects" in paste(status(receipts, 1), "resolve", "no\nnot in the mail log\n")
+        assert "later effects" in terminal.paste(terminal.status(receipts, 1), "resolve", "no\nnot in the mail log\n")
         wait_until_current(j)
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
 
 
-def test_abandoned_cursor_is_previewed_and_deleted(receipts: Receipts) -> None:
+def test_abandoned_cursor_is_previewed_and_deleted(receipts: Receipts, terminal: Terminal) -> None:
     receipts.abandon()
 
-    preview = paste(status(receipts, 1), "cursor")
+    preview = terminal.paste(terminal.status(receipts, 1), "cursor")
     assert "leaves 1 event" in preview
-    status(receipts, 1)
-    paste(preview, "cursor")
+    terminal.status(receipts, 1)
+    terminal.paste(preview, "cursor")
 
-    status(receipts, 0)
+    terminal.status(receipts, 0)
     with journal.open(receipts.location) as j:
         assert not j.cursors()
         assert recorded(j) == {}
@@ -167,7 +180,9 @@ def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, 
 
 
 @pytest.mark.parametrize("reason", ["failed", "unresolved", "uncertain"])
-def test_effect_that_may_have_happened_is_skipped_with_force(receipts: Receipts, reason: str) -> None:
+def test_effect_that_may_have_happened_is_skipped_with_force(
+    receipts: Receipts, terminal: Terminal, reason: str
+) -> None:
     def send() -> None:
         raise OSError("550 no such mailbox")
 
@@ -182,9 +197,9 @@ def test_effect_that_may_have_happened_is_skipped_with_force(receipts: Receipts,
         if reason == "uncertain":
             Admin(j).retry_consumer("mail", actor="ann", reason="try again")
         wait_until_stuck(j, reason)
-        output = status(receipts, 1)
+        output = terminal.status(receipts, 1)
         assert "may have happened, so a skip needs --force" in output
-        paste(output, "skip")
+        terminal.paste(output, "skip")
         assert [each.op_id for each in status_of(j).skipped] == ["order"]
 
 
