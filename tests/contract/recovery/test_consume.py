@@ -1,6 +1,7 @@
 """`consume` and `wait_for_cursor`."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -9,9 +10,11 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry, errors
+from journal._core.consumers import loop
 from journal.admin import Admin
 from tests.support.peer import Peer
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.races import Races
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import BackgroundCall, BlockingStub, start_together, wait_until
 
@@ -350,3 +353,32 @@ def test_cursor_that_is_moved_into_unsaved_progress_is_followed(j: Journal) -> N
     j.wait_for_cursor("mail", last.position)
 
     assert seen == ["1", "2", "3", "2", "3"]
+
+
+def test_event_that_arrives_during_the_last_search_wakes_an_idle_consumer(j: Journal, races: Races) -> None:
+    sent: list[str] = []
+    order(j, "first")
+    races.after(loop, "has_unread", lambda: order(j, "second"))
+
+    consume(j, sent.append)
+
+    wait_until(lambda: sent == ["first", "second"])
+
+
+@pytest.mark.postgres  # One process can open such a journal twice.
+@pytest.mark.slow
+def test_former_owner_that_stops_leaves_the_cursor_to_the_new_one(postgres_url: str) -> None:
+    old_send, new_send = BlockingStub(), BlockingStub()
+    with journal.open(postgres_url) as old, journal.open(postgres_url) as new, contextlib.ExitStack() as new_consumer:
+        first = order(old, "first")
+        order(old, "second")
+        with old.consumer("mail", intents=mail(old_send), start="beginning"):
+            old_send.wait_until_entered()
+            old.save_cursor("mail", first)  # This frees the cursor.
+            new_consumer.enter_context(new.consumer("mail", intents=mail(new_send)))
+            new_send.wait_until_entered()
+            old_send.open()
+        (cursor,) = Admin(new).status().cursors
+        new_send.open()
+
+    assert cursor.is_running
