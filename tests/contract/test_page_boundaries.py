@@ -13,7 +13,7 @@ from msgspec import Struct
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
-from journal._core.consumers.unfinished_effects import _records_between
+from journal._core.consumers.events.unfinished_effects import _records_between
 from journal._runtime.locations import move
 from journal._storage import transfer
 from tests.support.journals import accept, leave_open, sum_reducer

@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Intent, Retry
-from journal._core.consumers.ownership import OwnedCursor
+from journal._core.consumers.progress.ownership import OwnedCursor
 from journal._core.requests import Callback, Steps
 
 FAST = Retry(initial=0.01)

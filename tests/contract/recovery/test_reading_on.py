@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal._core.consumers import live
-from journal._core.consumers.ownership import OwnedCursor
-from journal._core.consumers.source import JournalSource
+from journal._core.consumers.concurrent import live
+from journal._core.consumers.events.source import JournalSource
+from journal._core.consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
-from recovery.window import Window
+from recovery.scheduling.window import Window
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.stubs import Boom, RecordingLogger, Stub
@@ -67,7 +67,7 @@ class Bank:
         return self.j.consumer("bank", start="beginning", ordered_by=self._customer, **defaults | options)
 
     def save_every(self, seconds: float) -> None:
-        self._patch.setattr("journal._core.consumers.live.SAVE_SECONDS", seconds)
+        self._patch.setattr("journal._core.consumers.concurrent.live.SAVE_SECONDS", seconds)
 
     def give_it_time(self) -> None:
         """Wait until the consumer has checked its cursor several times, and so has had the chance to read on."""
@@ -326,7 +326,7 @@ def test_orphan_of_a_new_event_stops_the_round(bank: Bank, halts: list[object]) 
 
 
 def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.window._WAITING_BYTES_PER_WORKER", 1)
+    monkeypatch.setattr("recovery.scheduling.window._WAITING_BYTES_PER_WORKER", 1)
     bank.save_every(0.02)
     with bank.consumer():
         first = bank.start_slow("ann charge")
@@ -343,7 +343,7 @@ def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeyp
 
 
 def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.window._WAITING_BYTES_PER_WORKER", 1)
+    monkeypatch.setattr("recovery.scheduling.window._WAITING_BYTES_PER_WORKER", 1)
     slow = bank.hold("ann charge")
     for request in ("ann charge", "ann refund", "bob charge"):
         bank.append(request)

@@ -10,7 +10,7 @@ import pytest
 
 from journal import Committed, Intent, Journal
 from journal._runtime.handle import import_postgres
-from recovery.window import Window
+from recovery.scheduling.window import Window
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import Payments, append, open_with, wait_for_cursor
 from tests.support.network import Proxy

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from journal._core.consumers import answers
+from journal._core.consumers.repairs import answers
 from journal._core.removal import compaction
-from recovery.window import Window
+from recovery.scheduling.window import Window
 from tests.faults.repairs.histories import Service, run_history
 from tests.faults.repairs.model import ViolationError
 from tests.faults.repairs.service import Clock, serve

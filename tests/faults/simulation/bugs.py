@@ -32,7 +32,7 @@ from journal.app._engine.running.execution import Execution
 from journal.app._engine.running.recording import JobRecorder, Recorder
 from journal.app.read_models.tables import Tables
 from recovery import Verdict
-from recovery.window import Window
+from recovery.scheduling.window import Window
 
 
 class Bug(NamedTuple):

@@ -7,7 +7,7 @@ from operator import methodcaller
 from typing import Any, Final
 
 from journal import Committed, Intent
-from journal._core.consumers.failures import FatalError
+from journal._core.consumers.progress.failures import FatalError
 from journal._core.log.cursors import read_cursor
 from journal._format.records import OperationRecord
 from journal._store import Row

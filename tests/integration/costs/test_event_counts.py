@@ -336,7 +336,7 @@ def test_backlog_costs_a_consumer_two_round_trips_for_each_event(postgres_url: s
         return [Intent("last", lambda: trips.put(counts["trips"]))] if event.sequence == events else receipt(event)
 
     # The saves of progress depend on the machine's speed.
-    with mock.patch("journal._core.consumers.cursor_rows.SAVE_SECONDS", 3600), journal.open(postgres_url) as j:
+    with mock.patch("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", 3600), journal.open(postgres_url) as j:
         j.append_all("orders", [(str(number), number) for number in range(events)])
         counts.clear()
         BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
@@ -360,7 +360,7 @@ def test_event_costs_a_live_consumer_eight_round_trips(
         yield from ()
 
     with (
-        mock.patch("journal._core.consumers.cursor_rows.SAVE_SECONDS", 3600),
+        mock.patch("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", 3600),
         journal.open(postgres_url) as j,
         mock.patch.object(j._ctx, "wait", append_instead_of_waiting),
     ):

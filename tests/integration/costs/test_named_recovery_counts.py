@@ -24,7 +24,7 @@ def test_name_costs_no_more_commits_and_at_most_one_more_statement(
     new_postgres_url: Callable[[], str], counts: Counter[str], monkeypatch: pytest.MonkeyPatch, is_async: bool
 ) -> None:
     # A long call also saves its progress once a second, which would make the counts depend on the machine's load.
-    monkeypatch.setattr("journal._core.consumers.cursor_rows.SAVE_SECONDS", math.inf)
+    monkeypatch.setattr("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", math.inf)
 
     def costs_by_backlog(recover: Callable[[Call], int]) -> dict[int, Counter[str]]:
         costs: dict[int, Counter[str]] = {}

@@ -12,7 +12,7 @@ from sqlalchemy import NullPool, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from journal import App, Committed
-from journal._core.consumers import lag
+from journal._core.consumers.progress import lag
 from journal.app._engine.services import read_models
 from tests.support.races import Races
 from tests.support.threads import BackgroundCall, wait_until

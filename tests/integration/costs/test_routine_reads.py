@@ -18,7 +18,7 @@ from tests.support.stubs import RecordingLogger, raising
 
 @pytest.fixture(autouse=True)
 def _without_timed_saves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.consumers.cursor_rows.SAVE_SECONDS", math.inf)
+    monkeypatch.setattr("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", math.inf)
 
 
 @pytest.mark.parametrize("is_async", [False, True])

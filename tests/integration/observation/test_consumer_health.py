@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Intent, Journal, NotPerformed, Retry
-from journal._core.consumers.ownership import OwnedCursor
+from journal._core.consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin, CursorStatus
 from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub

@@ -12,7 +12,7 @@ from tests.support.stubs import raising
 
 @pytest.fixture(autouse=True)
 def short_distance(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.consumers.positions.SKIP_RECORDS", MANY)
+    monkeypatch.setattr("journal._core.consumers.progress.positions.SKIP_RECORDS", MANY)
 
 
 @pytest.mark.parametrize("limit", [None, 10])

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal._core.consumers.cursor_rows import SAVE_SECONDS
-from journal._core.consumers.effect_calls import ConsumerEffect, ConsumerEvent
-from journal._core.consumers.ownership import OwnedCursor
-from journal._core.consumers.source import JournalSource, log_line
+from journal._core.consumers.events.effect_calls import ConsumerEffect, ConsumerEvent
+from journal._core.consumers.events.source import JournalSource, log_line
+from journal._core.consumers.progress.cursor_rows import SAVE_SECONDS
+from journal._core.consumers.progress.ownership import OwnedCursor
 from journal._core.log.waiting import stream_key
 from journal._core.requests import Block, Context, Read, Steps, Watch
 from journal.values import Committed
