@@ -12,7 +12,8 @@ from journal._core.consumers.concurrent import live
 from journal._core.consumers.events.source import JournalSource
 from journal._core.consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
-from recovery.scheduling.window import Window
+from recovery.halts import Halts
+from recovery.workers import Workers
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.stubs import Boom, RecordingLogger, Stub
@@ -91,13 +92,13 @@ def bank(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
 def halts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     """Collect the stops and errors that walks have noticed. A walk shows them only after its events have ended."""
     causes: list[object] = []
-    halt = Window.halt
+    add = Halts.add
 
-    def note(window: Window[Any, Any], position: int, cause: Any) -> None:
-        halt(window, position, cause)
+    def note(halts: Halts, position: int, cause: Any) -> None:
+        add(halts, position, cause)
         causes.append(cause)
 
-    monkeypatch.setattr(Window, "halt", note)
+    monkeypatch.setattr(Halts, "add", note)
     return causes
 
 
@@ -397,7 +398,7 @@ def test_event_that_ends_just_before_the_sleep_is_noticed(
     slow = bank.hold("ann charge")
     position = bank.append("ann charge")
     handed_back = Stub(None)
-    races.after(live.LiveWalker, "_hand_back", handed_back)
+    races.after(Workers, "_hand_back", handed_back)
 
     def end_the_event() -> None:
         slow.open()

@@ -10,7 +10,7 @@ import pytest
 
 from journal import Committed, Intent, Journal
 from journal._runtime.handle import import_postgres
-from recovery.scheduling.window import Window
+from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import Payments, append, open_with, wait_for_cursor
 from tests.support.network import Proxy
@@ -32,13 +32,13 @@ def payments(tmp_path: Path) -> Payments:
 def halted(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Return an event that is set when a round halts. A consumer logs nothing until its running effects have ended."""
     halted = threading.Event()
-    real_halt = Window.halt
+    real_halt = Halts.add
 
     def halt(*arguments: Any) -> None:
         real_halt(*arguments)
         halted.set()
 
-    monkeypatch.setattr(Window, "halt", halt)
+    monkeypatch.setattr(Halts, "add", halt)
     return halted
 
 

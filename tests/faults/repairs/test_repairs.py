@@ -2,13 +2,12 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from journal._core.consumers.repairs import answers
 from journal._core.removal import compaction
-from recovery.scheduling.window import Window
+from recovery.scheduling.groups import Groups
 from tests.faults.repairs.histories import Service, run_history
 from tests.faults.repairs.model import ViolationError
 from tests.faults.repairs.service import Clock, serve
@@ -27,13 +26,8 @@ def run_campaign(directory: Path, processes: Processes, service: Service) -> Non
 
 
 def serve_without_order(location: str, clock: Clock) -> None:
-    add = Window.add
-
-    def add_without_group(window: Any, operation: Any) -> None:
-        operation.order_group = None
-        add(window, operation)
-
-    pytest.MonkeyPatch().setattr(Window, "add", add_without_group)
+    add = Groups.add
+    pytest.MonkeyPatch().setattr(Groups, "add", lambda groups, position, _: add(groups, position, None))
     serve(location, clock)
 
 

@@ -32,7 +32,7 @@ from journal.app._engine.running.execution import Execution
 from journal.app._engine.running.recording import JobRecorder, Recorder
 from journal.app.read_models.tables import Tables
 from recovery import Verdict
-from recovery.scheduling.window import Window
+from recovery.halts import Halts
 
 
 class Bug(NamedTuple):
@@ -117,7 +117,7 @@ EFFECT_BUGS: Final = {
     ),
     "open intent runs again": Bug(protocol, "decide", _never_reconcile, "was repeated|was discarded"),
     "restore is ignored": Bug(lost_attempts, "_review", _without_suspicion, "held effect was"),
-    "stop is ignored": Bug(Window, "check_halted", _do_nothing, "after recovery stopped"),
+    "stop is ignored": Bug(Halts, "check", _do_nothing, "after recovery stopped"),
     "grace is ignored": _ignoring("within-grace", "within grace", {"request-times-out": 0.5}),
     "silent owner counts as dead": _ignoring("owner-silent", "silent owner", {"always-silent": 1}),
     "rejected result is ignored": Bug(

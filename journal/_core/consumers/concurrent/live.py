@@ -14,7 +14,7 @@ from journal._core.consumers.events.source import JournalSource, log_line
 from journal._core.consumers.progress.cursor_rows import SAVE_SECONDS
 from journal._core.consumers.progress.ownership import OwnedCursor
 from journal._core.log.waiting import stream_key
-from journal._core.requests import Block, Context, Read, Steps, Watch
+from journal._core.requests import Block, Context, Read, Sleeper, Steps, Watch
 from journal.values import Committed
 from recovery import Settled
 from recovery.source import WalkOptions
@@ -30,7 +30,6 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
     """Saves `cursor` itself. If a worker saved it, the next check would take that for an operator's move."""
 
     _source: JournalSource
-    _sleeper: Watch
 
     def __init__(
         self, ctx: Context, source: JournalSource, after: int, options: WalkOptions[Committed], cursor: OwnedCursor
@@ -38,7 +37,6 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
         super().__init__(source, after, options)
         self._ctx = ctx
         self._cursor = cursor
-        self._sleeper = Watch()
         self._must_search = False
         self._searched_at = ctx.monotonic()
         self._saved_at = ctx.monotonic()  # A check of the row counts too.
@@ -62,7 +60,9 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
         if seconds <= 0:
             yield from self._save_or_check()
         elif not reads_on:
-            yield Block(self._sleeper, seconds)
+            sleeper = Sleeper()
+            self._workers.wake_on_end(sleeper)
+            yield Block(sleeper, seconds)
         elif self._must_search:
             yield from self._read_on()
         else:
@@ -82,19 +82,19 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
         try:
             if cursor.position > cursor.row.cursor:
                 yield from cursor.save()
-                progress = Settled(cursor.position, None, stream=cursor.stream, **self._window.take_counts())
+                progress = Settled(cursor.position, None, stream=cursor.stream, **self._settler.take_counts())
                 yield log_line(progress, cursor.name)
             else:  # Unlike an operator's action, `save_cursor` or a new owner does not make the next intent fail.
                 yield from Read(cursor.check_unchanged)
         except Exception as error:  # noqa: BLE001 - raised once the running events have ended
-            self._window.halt(self._window.cursor, error)
+            self._halts.add(self._window.cursor, error)
             self._has_lost_cursor = True
         self._saved_at = self._ctx.monotonic()
 
     def _watch_log(self, deadline: float) -> Steps[None]:
         """Sleep until a worker ends, an event or an outbox entry arrives, or the cursor's row changes."""
         ctx, cursor = self._ctx, self._cursor
-        self._sleeper = Watch(
+        watch = Watch(
             keys=(stream_key(cursor.stream),),
             after=self._source.head,
             cursor_key=cursor.key,
@@ -102,10 +102,10 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
             drains_from=ctx.drains_from,  # The next search drains the outbox.
             deadline=deadline,
         )
-        if not self._ended:  # That worker has woken the previous watch.
-            yield from ctx.wait(self._sleeper)
+        self._workers.wake_on_end(watch)
+        yield from ctx.wait(watch)
         # If workers keep waking this walk, no wait lasts long enough for a poll to find a new event.
-        self._must_search = not self._ended or ctx.monotonic() >= self._searched_at + _SEARCH_SECONDS
+        self._must_search = not self._workers.has_ended() or ctx.monotonic() >= self._searched_at + _SEARCH_SECONDS
 
     def _read_on(self) -> Steps[None]:
         self._must_search = False
@@ -113,6 +113,6 @@ class LiveWalker(Walker[Committed, ConsumerEffect]):
         try:
             yield from self._source.seek_again(self._cursor.check_unchanged)
         except Exception as error:  # noqa: BLE001 - raised once the events that were read have ended
-            self._window.halt(self._window.last_added + 1, error)
+            self._halts.add(self._window.last_added + 1, error)
         else:
             self._has_added_all = False

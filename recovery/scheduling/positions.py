@@ -1,0 +1,45 @@
+"""A sorted set of positions. Each takes eight bytes, so millions of events can wait."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+
+
+class Positions:
+    """Positions in the log, in increasing order."""
+
+    __slots__ = ("_sorted",)
+
+    def __init__(self) -> None:
+        self._sorted = array("q")
+
+    def __len__(self) -> int:
+        return len(self._sorted)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._sorted)
+
+    def __contains__(self, position: int) -> bool:
+        return self.first_after(position - 1) == position
+
+    @property
+    def first(self) -> int:
+        """The lowest position, or 0 if there is none."""
+        return self._sorted[0] if self._sorted else 0
+
+    def first_after(self, position: int) -> int | None:
+        """Return the lowest position that is greater than another, if there is one."""
+        index = bisect_right(self._sorted, position)
+        return self._sorted[index] if index < len(self._sorted) else None
+
+    def add(self, position: int) -> None:
+        """Add a position, unless it is there."""
+        if position not in self:
+            self._sorted.insert(bisect_left(self._sorted, position), position)
+
+    def discard(self, position: int) -> None:
+        """Remove a position, if it is there."""
+        if position in self:
+            del self._sorted[bisect_left(self._sorted, position)]
