@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Iterator
 
 
@@ -34,12 +34,18 @@ class Positions:
         index = bisect_right(self._sorted, position)
         return self._sorted[index] if index < len(self._sorted) else None
 
+    def after(self, position: int) -> list[int]:
+        """Return all positions that are greater than another."""
+        return self._sorted[bisect_right(self._sorted, position) :].tolist()
+
     def add(self, position: int) -> None:
         """Add a position, unless it is there."""
-        if position not in self:
-            self._sorted.insert(bisect_left(self._sorted, position), position)
+        index = bisect_right(self._sorted, position)
+        if index == 0 or self._sorted[index - 1] != position:
+            self._sorted.insert(index, position)
 
     def discard(self, position: int) -> None:
         """Remove a position, if it is there."""
-        if position in self:
-            del self._sorted[bisect_left(self._sorted, position)]
+        index = bisect_right(self._sorted, position)
+        if index > 0 and self._sorted[index - 1] == position:
+            del self._sorted[index - 1]

@@ -1,0 +1,59 @@
+"""The events that have left the window although they have not settled.
+
+Such a *deferred* event is only a position. It is read again in its turn, and the consumer saves a row for it.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from recovery.scheduling.groups import OrderingGroup
+from recovery.scheduling.positions import Positions
+from recovery.scheduling.window import Window
+
+
+class Deferrals:
+    """Once a group is deferred, all its events are, until it is empty. Otherwise they would fill the window.
+
+    Attributes:
+        positions: The deferred events. Only this class changes it.
+        changed: The events that were deferred or removed since `mark_saved`.
+    """
+
+    def __init__(self, window: Window[Any]) -> None:
+        self.positions = Positions()
+        self.changed: set[int] = set()
+        self._window = window
+        self._groups: set[OrderingGroup] = set()
+
+    def has_group(self, group: OrderingGroup) -> bool:
+        """Return whether a group is deferred."""
+        return group in self._groups
+
+    def add_group(self, group: OrderingGroup) -> None:
+        """Defer all events of a group."""
+        if group not in self._groups:
+            self._groups.add(group)
+            for position in group.positions:
+                self.add(position)
+
+    def add(self, position: int) -> None:
+        """Defer one event, unless it is deferred."""
+        if position in self._window:
+            self._window.remove(position)
+        if position not in self.positions:
+            self.positions.add(position)
+            self.changed.add(position)
+
+    def remove(self, position: int) -> None:
+        """Forget an event that has settled."""
+        self.positions.discard(position)
+        self.changed.add(position)
+
+    def remove_group(self, group: OrderingGroup) -> None:
+        """Forget a group that is empty."""
+        self._groups.discard(group)
+
+    def mark_saved(self) -> None:
+        """Empty `changed`."""
+        self.changed = set()

@@ -1,0 +1,59 @@
+"""The events for which `ordered_by` has raised, and for which `intents` has returned no work.
+
+Such an event needs no order, unless an earlier event of its unknown group has a result that gives it work. So it has
+only settled once `intents` was asked after all earlier events. If one of those is blocked, that may never happen.
+The event is therefore also asked from time to time, in *sweeps* over all postponed events.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from recovery.scheduling.positions import Positions
+
+
+class Postponed:
+    """`delay` returns the pause before a sweep, given its number. `is_first` is as in `Window`, for all events.
+
+    Attributes:
+        positions: The postponed events. Only this class changes it.
+        sweep_at: When the current or the next sweep starts.
+    """
+
+    def __init__(self, delay: Callable[[int], float], is_first: Callable[[int], bool]) -> None:
+        self.positions = Positions()
+        self.sweep_at = math.inf
+        self._delay = delay
+        self._is_first = is_first
+        self._sweeps = 0
+        self._swept_through = 0
+
+    def add(self, position: int, now: float) -> None:
+        """Let an event wait until it is asked again."""
+        self.positions.add(position)
+        if self.sweep_at == math.inf:
+            self.sweep_at = now + self._delay(1)
+
+    def take(self, now: float) -> int | None:
+        """Remove and return the event to ask now, if there is one."""
+        if self.sweep_at == math.inf:
+            return None
+        position = self.positions.first
+        if not position or not self._is_first(position):
+            position = self._continue_sweep(now)
+        self.positions.discard(position)
+        return position or None
+
+    def _continue_sweep(self, now: float) -> int:
+        """Return the next event of a sweep that is due, or 0."""
+        if now < self.sweep_at:
+            return 0
+        self._swept_through = self.positions.first_after(self._swept_through) or 0
+        if not self.positions:
+            self._sweeps = 0
+            self.sweep_at = math.inf
+        elif not self._swept_through:
+            self._sweeps += 1
+            self.sweep_at = now + self._delay(self._sweeps + 1)
+        return self._swept_through

@@ -1,0 +1,411 @@
+"""The scheduler of a consumer with several workers, without a journal or a clock."""
+
+import math
+from collections.abc import Hashable
+
+import pytest
+from hypothesis import settings, strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from recovery.scheduling.retry_queue import Backoff
+from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler, Turn
+
+HOUR = 3600
+
+
+class Consumer:
+    """Drives a scheduler whose pauses last 1, 2, 4 seconds and so on, and whose random probes choose the oldest."""
+
+    def __init__(self, concurrency: int) -> None:
+        self.scheduler: Scheduler[str] = Scheduler(0, concurrency, lambda count: 2 ** (count - 1), lambda: 0.999)
+        self.now = 1.0
+        self.running: dict[int, Turn[str]] = {}
+
+    def add(self, *keys: Hashable) -> int:
+        for key in keys:
+            self.scheduler.add(self.scheduler.last_added + 1, key, "data", 1)
+        return self.scheduler.last_added
+
+    def start(self) -> list[int]:
+        started = []
+        while turn := self.scheduler.take(self.now):
+            self.running[turn.position] = turn
+            started.append(turn.position)
+        return started
+
+    def settle(self, *positions: int, has_answer: bool = True) -> None:
+        for position in positions:
+            self.scheduler.settle(self.running.pop(position), has_answer=has_answer)
+
+    def fail(self, *positions: int, delay: float = HOUR, is_in_doubt: bool = False, retry_after: float = 0) -> None:
+        for position in positions:
+            previous = self.scheduler.backoff(position)
+            backoff = Backoff(self.now + delay, previous.failures + 1 if previous else 1, is_in_doubt)
+            self.scheduler.fail(self.running.pop(position), backoff, self.now, retry_after)
+
+    def postpone(self, position: int) -> None:
+        self.scheduler.postpone(self.running.pop(position), self.now)
+
+    def restart_behind(self, *failures: int) -> None:
+        """Add an event that is due for each count of failures, in a group of its own."""
+        for count in failures:
+            self.scheduler.set_backoff(self.scheduler.last_added + 1, Backoff(0, count))
+            self.add(None)
+
+    def sleep(self) -> float:
+        seconds = self.scheduler.next_due() - self.now
+        self.now += seconds
+        return seconds
+
+
+def after_an_outage(*keys: Hashable) -> Consumer:
+    """Return a consumer with two workers, whose events 1 and 2 have failed."""
+    consumer = Consumer(2)
+    consumer.add("ann", "bob", *keys)
+    consumer.fail(*consumer.start())
+    return consumer
+
+
+def test_failure_defers_its_group_and_keeps_the_cursor_before_it() -> None:
+    consumer = Consumer(4)
+    consumer.add("bob", "ann", "ann", "bob")
+    assert consumer.start() == [1, 2]
+
+    consumer.fail(2)
+    consumer.settle(1)
+    consumer.add("ann")
+    assert consumer.start() == [4]
+    consumer.settle(4)
+
+    scheduler = consumer.scheduler
+    assert (scheduler.settled_through(0), scheduler.read_through, scheduler.count_behind(2)) == (1, 5, 2)
+    assert scheduler.changes() == ({2, 3, 5}, {2})
+    assert consumer.sleep() == HOUR
+    assert consumer.start() == [2]
+    assert consumer.running[2].event is None
+
+
+def test_slow_event_is_deferred_only_if_later_ones_have_settled() -> None:
+    consumer = Consumer(4)
+    consumer.add("ann", "bob")
+    consumer.start()
+    scheduler = consumer.scheduler
+
+    assert scheduler.defer_slow(HOUR) == math.inf
+    consumer.settle(2)
+    assert (scheduler.defer_slow(consumer.now), scheduler.read_through) == (consumer.now + SLOW_SECONDS, 0)
+    scheduler.defer_slow(consumer.now + SLOW_SECONDS)
+    assert (scheduler.is_deferred(1), scheduler.read_through) == (True, 2)
+
+
+def test_reading_pauses_at_too_many_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.scheduler.GROUPS_MAX", 4)
+    consumer = after_an_outage("cat", "cat")
+    assert consumer.scheduler.has_room()
+
+    consumer.add("dan")
+
+    assert not consumer.scheduler.has_room()
+
+
+def test_reading_pauses_while_the_window_is_full_or_no_worker_is_free(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 2)
+    consumer = Consumer(2)
+    consumer.add("ann", "bob")
+    consumer.start()
+    assert not consumer.scheduler.has_room()
+    consumer.settle(2)
+    assert consumer.scheduler.has_room()
+    consumer.add("ann", "ann")
+    assert not consumer.scheduler.has_room()
+
+
+def test_each_first_failure_takes_a_worker_until_a_provider_answers() -> None:
+    consumer = Consumer(4)
+    consumer.add(*range(20))
+    consumer.fail(*consumer.start()[:2])
+
+    (probe,) = consumer.start()
+    consumer.settle(3, has_answer=False)
+    assert consumer.start() == []
+    consumer.settle(probe)
+    assert consumer.start() == [5, 6, 7]
+
+
+def test_probes_prefer_a_group_that_has_arrived_and_pause_longer_after_each_failure() -> None:
+    consumer = after_an_outage("cat", "dan", "eve")
+    assert consumer.scheduler.read_through == 5
+
+    probes, pauses = [], []
+    for arrival in (None, "fay", None):
+        probes += consumer.start()
+        consumer.now += 0.5
+        consumer.fail(probes[-1])
+        if arrival:
+            assert consumer.add(arrival) == consumer.scheduler.read_through
+        assert consumer.start() == []
+        pauses.append(consumer.sleep())
+
+    assert (probes, pauses) == ([5, 3, 6], [1, 2, 4])
+
+
+def test_healthy_groups_behind_dead_ones_are_probed_one_after_another() -> None:
+    consumer = after_an_outage("dead 1", "dead 2", "dead 3", "live 1", "live 2")
+
+    consumer.settle(*consumer.start())
+    consumer.fail(*consumer.start())
+
+    assert consumer.start() == [6]
+
+
+@pytest.mark.parametrize("retry_after,pause", [(30, 30), (HOUR, 60)])
+def test_probe_waits_for_a_retry_after_but_at_most_a_minute(retry_after: float, pause: float) -> None:
+    consumer = after_an_outage("cat", "dan")
+
+    consumer.fail(*consumer.start(), retry_after=retry_after)
+
+    assert consumer.sleep() == pause
+
+
+def test_next_probe_follows_one_without_a_call_at_once_and_a_hanging_one_after_a_pause() -> None:
+    consumer = after_an_outage("cat", "dan", "eve")
+
+    consumer.settle(*consumer.start(), has_answer=False)
+    assert consumer.start() == [3]
+    assert consumer.sleep() == 1
+    assert consumer.start() == [4]
+
+
+def test_retries_leave_half_of_the_workers_and_go_by_their_failures() -> None:
+    consumer = Consumer(6)
+    consumer.restart_behind(5, 20, 9, 3, 1)
+
+    assert consumer.start() == [1, 5, 4]  # The first is the oldest.
+    assert consumer.scheduler.next_due() == math.inf
+    consumer.settle(4, 5)
+    assert consumer.start() == [2, 3]  # These have so many failures that they take turns.
+
+
+def test_retries_and_new_events_take_turns() -> None:
+    consumer = Consumer(8)
+    consumer.restart_behind(1, 1, 1)
+    consumer.add("ann", "bob")
+
+    assert consumer.start() == [1, 4, 2, 5, 3]
+
+
+def test_retries_that_keep_failing_start_a_second_apart_until_one_succeeds() -> None:
+    consumer = Consumer(2)
+    consumer.restart_behind(*[1] * 10)
+
+    while started := consumer.start():
+        consumer.fail(*started)
+    assert consumer.sleep() == 1
+    assert consumer.start() == [4]
+    consumer.settle(4)
+
+    assert consumer.start() == [5]
+
+
+def test_oldest_failure_ignores_the_pace_but_does_not_take_every_turn() -> None:
+    consumer = Consumer(2)
+    consumer.restart_behind(8, 1, 1, 1)
+
+    order = []
+    for _ in range(6):
+        order += consumer.start()
+        consumer.fail(order[-1], delay=0)
+
+    assert order == [1, 2, 1, 3, 1, 1]
+
+
+def test_no_new_event_starts_at_the_bound_but_retries_do() -> None:
+    consumer = Consumer(2)
+    for _ in range(3):
+        charge, mail = consumer.add(None), consumer.add(None)
+        consumer.start()
+        consumer.fail(charge, is_in_doubt=True)
+        consumer.settle(mail)
+    consumer.add(None, None)
+
+    assert consumer.start() == [7]
+    consumer.fail(7, is_in_doubt=True)
+    assert (consumer.start(), consumer.scheduler.summary().is_at_bound) == ([], True)
+    assert consumer.sleep() == HOUR
+    consumer.settle(*consumer.start())
+    assert consumer.start() == [8, 3]
+
+
+def test_isolated_event_runs_alone() -> None:
+    consumer = Consumer(4)
+    consumer.add("ann", "bob")
+    consumer.start()
+    consumer.add("cat")
+
+    consumer.scheduler.isolate(consumer.running[2])
+    assert consumer.start() == []
+    consumer.settle(1)
+    assert consumer.start() == [2]
+    assert consumer.scheduler.next_due() == math.inf
+    consumer.settle(2)
+    assert consumer.start() == [3]
+
+
+def test_failed_event_without_a_key_holds_the_later_groups_but_not_the_earlier_ones() -> None:
+    consumer = Consumer(4)
+    consumer.scheduler.pass_over(3)
+    for position, key in enumerate(["ann", UNORDERED, "bob"], 1):
+        consumer.scheduler.add_deferred(position, key)
+
+    assert consumer.start() == [2, 1]
+    consumer.fail(2)
+    assert not consumer.scheduler.has_room()
+    consumer.sleep()
+    assert consumer.start() == [2]
+    consumer.scheduler.move(consumer.running.pop(2), "bob")
+    assert consumer.start() == [2]
+
+
+def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() -> None:
+    consumer = Consumer(4)
+    consumer.add("ann", UNORDERED)
+    consumer.start()
+    consumer.postpone(2)
+    consumer.fail(1)
+    consumer.add(UNORDERED)
+    consumer.postpone(*consumer.start())
+    assert consumer.scheduler.read_through == 3
+
+    pauses = []
+    for _ in range(3):
+        pauses.append(consumer.sleep())
+        for position in (2, 3):
+            assert consumer.start() == [position]
+            consumer.postpone(position)
+        assert consumer.start() == []
+    assert pauses == [1, 2, 4]
+
+    consumer.scheduler.set_backoff(1, Backoff(0, 0))
+    consumer.settle(*consumer.start())
+    assert consumer.start() == [2]
+
+
+class AnyHistory(RuleBasedStateMachine):
+    """Adds, starts and ends events in any order, and compares the scheduler with a plain list of unsettled events."""
+
+    @initialize(concurrency=st.integers(2, 4))
+    def create(self, concurrency: int) -> None:
+        self.concurrency = concurrency
+        self.consumer = Consumer(concurrency)
+        self.scheduler = self.consumer.scheduler
+        self.keys: dict[int, Hashable] = {}
+        self.unsettled: set[int] = set()
+        self.postponed: set[int] = set()
+        self.doubts: set[int] = set()
+        self.rows: set[int] = set()
+
+    @rule(keys=st.lists(st.sampled_from([*"abcdefghijkl", "a", "a", None, UNORDERED]), min_size=1, max_size=8))
+    def add(self, keys: list[Hashable]) -> None:
+        for key in keys:
+            if self.scheduler.has_room():
+                position = self.consumer.add(key)
+                self.keys[position] = key
+                self.unsettled.add(position)
+        self.start()
+
+    @precondition(lambda self: self.keys.keys() - self.unsettled)
+    @rule(choice=st.integers(0, 100))
+    def resend(self, choice: int) -> None:
+        settled = sorted(self.keys.keys() - self.unsettled)
+        position = settled[choice % len(settled)]
+        self.scheduler.add_deferred(position, self.keys[position])
+        self.unsettled.add(position)
+
+    @rule(choice=st.integers(0, 100))
+    def answer(self, choice: int) -> None:
+        if failed := self.scheduler.failed_after(0):
+            position = failed[choice % len(failed)]
+            self.scheduler.mark_outdated(position)
+            self.scheduler.set_backoff(position, Backoff(self.consumer.now, 0, position in self.doubts))
+
+    @rule(seconds=st.sampled_from([0.5, 2, 100]))
+    def wait(self, seconds: float) -> None:
+        self.consumer.now += seconds
+        self.scheduler.defer_slow(self.consumer.now)
+        self.start()
+
+    @precondition(lambda self: self.consumer.running)
+    @rule(
+        endings=st.lists(
+            st.tuples(st.integers(0, 3), st.sampled_from(["settle", "reuse", "fail", "doubt", "doubt", "repeat"])),
+            min_size=1,
+            max_size=6,
+        )
+    )
+    def end_some(self, endings: list[tuple[int, str]]) -> None:
+        for choice, how in endings:
+            if running := sorted(self.consumer.running):
+                self.end(running[choice % len(running)], how)
+                self.start()
+
+    def start(self) -> None:
+        consumer = self.consumer
+        while turn := self.scheduler.take(consumer.now):
+            position, key = turn.position, self.keys[turn.position]
+            self.postponed.discard(position)
+            earlier = [self.keys[each] for each in self.unsettled - self.postponed if each < position]
+            assert position in self.unsettled - consumer.running.keys()
+            assert UNORDERED not in earlier
+            assert key is None or key not in earlier + [self.keys[each] for each in consumer.running]
+            consumer.running[position] = turn
+            assert len(consumer.running) <= self.concurrency
+            if backoff := self.scheduler.backoff(position):
+                assert backoff.due <= consumer.now
+            elif key is not UNORDERED:
+                assert len(self.doubts | consumer.running.keys()) <= 2 * self.concurrency
+
+    def end(self, position: int, how: str) -> None:
+        consumer, is_unordered = self.consumer, self.keys[position] is UNORDERED
+        if how == "repeat":
+            self.scheduler.repeat(consumer.running.pop(position))
+        elif how in ("fail", "doubt"):
+            if how == "doubt" and not is_unordered:
+                self.doubts.add(position)
+            consumer.fail(position, delay=10, is_in_doubt=position in self.doubts)
+        elif is_unordered and position > min(self.unsettled):
+            consumer.postpone(position)
+            self.postponed.add(position)
+        else:
+            if not consumer.running[position].is_outdated:
+                self.unsettled.remove(position)
+                self.doubts.discard(position)
+            consumer.settle(position, has_answer=how == "settle")
+
+    @invariant()
+    def saved_progress_loses_no_event(self) -> None:
+        scheduler = self.scheduler
+        changed, _ = scheduler.changes()
+        self.rows = (self.rows - changed) | set(filter(scheduler.is_deferred, changed))
+        scheduler.mark_saved()
+
+        first = min(self.unsettled, default=scheduler.last_added + 1)
+        assert scheduler.settled_through(0) == first - 1
+        assert {each for each in self.unsettled if each <= scheduler.read_through} <= self.rows <= self.unsettled
+
+    def teardown(self) -> None:
+        """Check that every event starts in the end, if the failures stop and the consumer sleeps as it is told to."""
+        if hasattr(self, "consumer"):  # An example may end before `create`.
+            for _ in range(10_000):
+                self.start()
+                if self.consumer.running:
+                    self.end(min(self.consumer.running), "reuse")
+                elif self.unsettled:
+                    assert self.scheduler.next_due() < math.inf
+                    self.consumer.now = max(self.consumer.now, self.scheduler.next_due())
+                else:
+                    return
+            pytest.fail("an event never started")
+
+
+TestAnyHistory = AnyHistory.TestCase
+TestAnyHistory.settings = settings(stateful_step_count=30, max_examples=settings().max_examples // 2)
