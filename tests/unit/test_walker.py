@@ -58,7 +58,7 @@ class FakeSource:
         page = self.pages.pop(0) if self.pages else []
         return done([Operation(order) for order in page])
 
-    def prepare(self, intent: Intent, committed: Order) -> FakeEffect:
+    def prepare(self, intent: Intent, operation: Operation[Order, FakeEffect]) -> FakeEffect:
         return FakeEffect(intent, str(intent.key).encode(), self.calls)
 
     def prefetch(self, effects: list[FakeEffect]) -> Steps[None]:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal._core.consumers.concurrent import live
+from journal._core.consumers.concurrent import coordinator
 from journal._core.consumers.events.source import JournalSource
 from journal._core.consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
@@ -68,7 +68,7 @@ class Bank:
         return self.j.consumer("bank", start="beginning", ordered_by=self._customer, **defaults | options)
 
     def save_every(self, seconds: float) -> None:
-        self._patch.setattr("journal._core.consumers.concurrent.live.SAVE_SECONDS", seconds)
+        self._patch.setattr("journal._core.consumers.concurrent.saver.SAVE_SECONDS", seconds)
 
     def give_it_time(self) -> None:
         """Wait until the consumer has checked its cursor several times, and so has had the chance to read on."""
@@ -143,20 +143,15 @@ def test_entry_of_the_outbox_starts_beside_a_slow_effect(
             slow.open()
 
 
-@pytest.mark.parametrize("state", ["caught up", "full", "halted"])
-def test_progress_is_saved_and_logged_while_an_event_runs(bank: Bank, halts: list[object], state: str) -> None:
+@pytest.mark.parametrize("state", ["caught up", "full"])
+def test_progress_is_saved_and_logged_while_an_event_runs(bank: Bank, state: str) -> None:
     bank.save_every(HOUR if state == "caught up" else 0.02)
     first = bank.hold("ann charge")
     position = bank.append("ann charge")
     with bank.consumer(concurrency=2 if state == "full" else 4):
         bank.start_slow("bob charge")
-        if state == "halted":
-            bank.during["cat charge"] = Stub(NotPerformed("down"))
-            bank.append("cat charge")
-            wait_until(lambda: halts)
-        else:
-            bank.hold("cat charge")
-            bank.append("cat charge")
+        bank.hold("cat charge")
+        bank.append("cat charge")
         first.open()
 
         wait_until(lambda: bank.log.named("recovery_settled"))
@@ -165,8 +160,7 @@ def test_progress_is_saved_and_logged_while_an_event_runs(bank: Bank, halts: lis
         for slow in bank.held:
             slow.open()
 
-    lines = bank.log.named("recovery_settled") + bank.log.named("recovery_stopped")
-    assert sum(line.values["ran"] for line in lines) == len(bank.sent)
+    assert sum(line.values["ran"] for line in bank.log.named("recovery_settled")) == len(bank.sent)
 
 
 def test_round_that_never_waits_saves_its_progress(bank: Bank) -> None:
@@ -201,57 +195,33 @@ def test_moved_cursor_starts_no_further_effect(bank: Bank, halts: list[object], 
     assert sorted(bank.sent) == ["ann charge", "bob charge", "cat charge"]
 
 
-def test_failure_ends_the_reading_and_only_the_next_round_retries_it(bank: Bank, halts: list[object]) -> None:
-    bank.save_every(0.02)
-    bank.during["bob charge"] = Stub(NotPerformed("down"))
-    with bank.consumer(retry=Retry(initial=0.001)):
-        slow = bank.start_slow("ann charge")
-        bank.append("bob charge")
-        wait_until(lambda: halts)
-        last = bank.append("cat charge")
-        bank.give_it_time()
-        assert (bank.sent, bank.read) == ([], ["ann charge", "bob charge"])
-
-        slow.open()
-        bank.j.wait_for_cursor("bank", last)
-
-    assert sorted(bank.sent) == ["ann charge", "bob charge", "cat charge"]
-
-
-def test_saved_failure_ends_the_reading_until_its_event_has_settled(bank: Bank) -> None:
-    bank.save_every(0.02)
+def test_failure_that_recover_has_saved_is_cleared_as_soon_as_its_event_has_run(bank: Bank) -> None:
+    bank.save_every(HOUR)
     bank.during["ann charge"] = Stub(NotPerformed("down"))
-    bank.append("ann charge")
-    bank.append("bob charge")
+    for request in ("ann charge", "bob charge", "cat charge"):
+        bank.append(request)
     bank.j.recover("bank", intents=bank.intents)
-    retry, slow = bank.hold("ann charge"), bank.hold("bob charge")
-    with bank.consumer():
-        slow.wait_until_entered()
-        bank.append("cat charge")
-        bank.give_it_time()
-        assert "cat charge" not in bank.read
+    slow = [bank.hold("bob charge"), bank.hold("cat charge")]
 
-        bank.save_every(HOUR)
-        retry.open()
-        wait_until(lambda: "cat charge" in bank.sent)
-        assert bank.admin.status().cursors[0].error is None
-        slow.open()
+    with bank.consumer(concurrency=2):
+        wait_until(lambda: bank.admin.status().cursors[0].error is None)
+        for each in slow:
+            each.open()
 
 
-def test_skipped_event_ends_the_reading(bank: Bank) -> None:
-    bank.save_every(0.02)
+def test_reading_goes_past_a_skipped_event_while_an_earlier_one_runs(bank: Bank) -> None:
     bank.j.recover("bank", intents=bank.intents)
     slow = bank.hold("ann charge")
     bank.append("ann charge")
     bank.admin.skip_event("bank", bank.append("bob charge"), force=True, **BY)
     with bank.consumer():
-        slow.wait_until_entered()
         last = bank.append("cat charge")
-        bank.give_it_time()
+        wait_until(lambda: bank.sent)
         slow.open()
         bank.j.wait_for_cursor("bank", last)
 
-    assert bank.sent == ["ann charge", "cat charge"]
+    assert bank.sent == ["cat charge", "ann charge"]
+    assert "bob charge" not in bank.read
 
 
 def test_stop_ends_the_reading_and_lets_the_running_event_finish(bank: Bank) -> None:
@@ -275,16 +245,16 @@ def test_stop_ends_the_reading_and_lets_the_running_event_finish(bank: Bank) -> 
 
 @pytest.mark.parametrize("step", ["seek_again", "read_page"])
 def test_events_that_were_read_finish_before_a_failed_read_is_reported(
-    bank: Bank, halts: list[object], monkeypatch: pytest.MonkeyPatch, step: str
+    bank: Bank, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     slow = bank.hold("ann charge")
     bank.append("ann charge")
     refund = bank.append("ann refund")
     with bank.consumer():
         wait_until(lambda: "ann refund" in bank.read)
-        monkeypatch.setattr(JournalSource, step, Stub(Boom()))
+        monkeypatch.setattr(JournalSource, step, failing := Stub(Boom()))
         bank.append("ann fee")
-        wait_until(lambda: halts)
+        wait_until(lambda: failing.count)
         assert bank.log.named("consumer_failed") == []
         slow.open()
         wait_until(lambda: bank.log.named("consumer_failed"))
@@ -299,9 +269,9 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
     bank.save_every(0.001)
     first = bank.hold("ann charge")
     bank.append("ann charge")
-    monkeypatch.setattr(OwnedCursor, "save", save := Stub(Boom()))
     with bank.consumer():
         slow = bank.start_slow("bob charge", "bob receipt")
+        monkeypatch.setattr(OwnedCursor, "replace_row", save := Stub(Boom()))
         first.open()
         wait_until(lambda: halts)
         bank.j.wait(bank.j.head(), timeout=0.02)
@@ -311,19 +281,6 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
 
     assert bank.sent == ["ann charge", "bob charge"]
     assert save.count == 1  # In an outage, each further attempt would hold up the walk for `wait_timeout`.
-
-
-def test_orphan_of_a_new_event_stops_the_round(bank: Bank, halts: list[object]) -> None:
-    with bank.consumer():
-        slow = bank.start_slow("ann charge")
-        with pytest.raises(Boom):
-            bank.j.run_effect(("bob", 1, "bob charge", "old name"), Stub(Boom()))
-        bank.append("bob charge")
-        wait_until(lambda: halts)
-        slow.open()
-        wait_until(lambda: bank.log.named("consumer_failed"))
-
-    assert (bank.sent, bank.log.only("consumer_failed").values["reason"]) == (["ann charge"], "orphaned")
 
 
 def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -354,32 +311,11 @@ def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypat
         slow.open()
 
 
-def test_intents_is_not_called_for_a_waiting_event_after_a_failure(bank: Bank, halts: list[object]) -> None:
-    seen = []
-
-    def intents(event: Committed) -> list[Intent]:
-        seen.append(event.op_id)
-        return bank.intents(event)
-
-    slow = bank.hold("ann charge")
-    bank.during["bob charge"] = failing = BlockingStub(NotPerformed("down"))
-    for request in ("ann charge", "bob charge", "ann refund"):
-        bank.append(request)
-    with bank.consumer(intents=intents):
-        wait_until(lambda: "ann refund" in bank.read)
-        failing.open()
-        wait_until(lambda: halts)
-        slow.open()
-        wait_until(lambda: bank.log.named("consumer_failed"))
-
-    assert seen == ["ann charge", "bob charge"]
-
-
-def test_event_that_a_stop_keeps_waiting_lets_a_later_running_one_finish(bank: Bank, halts: list[object]) -> None:
+def test_event_that_a_stop_keeps_waiting_lets_a_later_running_one_finish(bank: Bank) -> None:
     with bank.consumer():
         control = bank.j._ctx.consumers["bank"].control
         bank.during["ann charge"] = partial(wait_until, control.is_stopping)
-        bank.during["bob charge"] = partial(wait_until, lambda: halts)
+        bank.during["bob charge"] = partial(wait_until, lambda: bank.j.cursor("bank"))
         bank.append("ann charge")
         bank.append("ann refund")
         bank.append("bob charge", "bob receipt")
@@ -404,7 +340,7 @@ def test_event_that_ends_just_before_the_sleep_is_noticed(
         slow.open()
         wait_until(lambda: handed_back.count)
 
-    races.before(live, "stream_key", end_the_event)
+    races.before(coordinator, "stream_key", end_the_event)
     with bank.consumer():
         wait_until(lambda: bank.j.cursor("bank") == position)
 
