@@ -236,6 +236,18 @@ def test_no_new_event_starts_at_the_bound_but_retries_do() -> None:
     assert consumer.start() == [8, 3]
 
 
+def test_events_in_doubt_beyond_the_window_are_reached_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 2)
+    consumer = Consumer(2)
+    for position in range(11, 15):
+        consumer.scheduler.set_backoff(position, Backoff(0, 1, is_in_doubt=True))
+
+    while consumer.scheduler.has_room() and consumer.scheduler.last_added < 14:
+        consumer.add("ann" if consumer.scheduler.last_added < 10 else None)
+
+    assert consumer.start() == [11]
+
+
 def test_isolated_event_runs_alone() -> None:
     consumer = Consumer(4)
     consumer.add("ann", "bob")
@@ -362,7 +374,8 @@ class AnyHistory(RuleBasedStateMachine):
             if backoff := self.scheduler.backoff(position):
                 assert backoff.due <= consumer.now
             elif key is not UNORDERED:
-                assert len(self.doubts | consumer.running.keys()) <= 2 * self.concurrency
+                holds_up_doubt = key is not None and key in [self.keys[each] for each in self.doubts]
+                assert holds_up_doubt or len(self.doubts | consumer.running.keys()) <= 2 * self.concurrency
 
     def end(self, position: int, how: str) -> None:
         consumer, is_unordered = self.consumer, self.keys[position] is UNORDERED

@@ -1,0 +1,99 @@
+"""A consumer that has reached its bound on events in doubt continues once an operator has answered them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import pytest
+
+from journal import Accepted, Committed, Intent, Journal, NotPerformed, Retry
+from journal.admin import Admin
+from tests.support.stubs import RecordingLogger
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+BY: dict[str, Any] = {"actor": "eve", "reason": "checked"}
+CUSTOMERS = ("ann", "bob", "cat", "dan")
+"""With two workers, one event in doubt for each of these reaches the bound."""
+
+
+class DeclinedError(Exception):
+    pass
+
+
+class Bank:
+    """Sends one request for each event, such as "ann charge". The customer is the event's stream."""
+
+    def __init__(self, j: Journal, log: RecordingLogger) -> None:
+        self.j = j
+        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.sent: list[str] = []
+        self.errors: dict[str, Exception] = {}
+        self._log = log
+
+    def append(self, request: str, error: Exception | None = None) -> int:
+        if error is not None:
+            self.errors[request] = error
+        return self.j.append(request[:3], {}, op_id=request).position
+
+    def lose_reply(self, request: str) -> None:
+        """Let a request fail in doubt, after another one has shown that the provider is up."""
+        self.append(f"web mail about {request}")
+        wait_until(lambda: f"web mail about {request}" in self.sent)
+        self.append(request, TimeoutError())
+        wait_until(lambda: any(line.values.get("op_id") == request for line in self._log.named("consumer_failed")))
+
+    def consumer(self, **options: Any) -> Any:
+        defaults = {"concurrency": 2, "retry": Retry(initial=3600), "on_uncertain": "stop"}
+        return self.j.consumer("bank", intents=self._intents, start="beginning", **defaults | options)
+
+    def accept_charges(self) -> None:
+        for customer in CUSTOMERS:
+            self.admin.resolve(f"{customer} charge", Accepted(None), **BY)
+
+    def wait_for(self, position: int) -> None:
+        self.j.wait_for_cursor("bank", position, timeout=TIMEOUT_SECONDS)
+
+    def _intents(self, event: Committed) -> list[Intent]:
+        return [Intent(event.op_id, partial(self._send, event.op_id), idempotent=False, permanent=DeclinedError)]
+
+    def _send(self, request: str) -> None:
+        if error := self.errors.pop(request, None):
+            raise error
+        self.sent.append(request)
+
+
+@pytest.fixture
+def bank(open_journal: Callable[..., Journal]) -> Bank:
+    log = RecordingLogger()
+    return Bank(open_journal(logger=log), log)
+
+
+@pytest.mark.slow  # Retries that keep failing start a second apart.
+def test_resend_starts_at_the_bound_if_an_event_in_doubt_waits_for_it(bank: Bank) -> None:
+    with bank.consumer():
+        for customer in CUSTOMERS:
+            bank.append(f"{customer} deposit", DeclinedError())
+            bank.lose_reply(f"{customer} charge")
+    for customer in CUSTOMERS:
+        bank.admin.resolve(f"{customer} deposit", NotPerformed("declined"), resend=True, **BY)
+    last = bank.append("fay charge")
+
+    with bank.consumer():
+        wait_until(lambda: {f"{customer} deposit" for customer in CUSTOMERS} <= set(bank.sent))
+        assert "fay charge" not in bank.sent
+        bank.accept_charges()
+        bank.wait_for(last)
+
+
+def test_events_in_doubt_are_reached_after_their_groups_were_merged(bank: Bank) -> None:
+    with bank.consumer(concurrency=4):
+        bank.append("eve charge", NotPerformed("frozen"))
+        bank.append("eve refund")
+        for customer in CUSTOMERS:
+            bank.lose_reply(f"{customer} charge")
+    bank.accept_charges()
+
+    with bank.consumer(ordered_by=lambda _: "all"):
+        bank.wait_for(bank.append("fay charge"))
+
+    assert bank.sent[-3:] == ["eve charge", "eve refund", "fay charge"]
