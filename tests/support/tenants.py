@@ -1,0 +1,95 @@
+"""A consumer with several workers that sends the events of many tenants. Each tenant is a stream."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
+from journal.admin import Admin, CursorStatus
+from tests.support.threads import wait_until
+
+BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
+DAY = 86_400
+PATIENT = Retry(attempts=1_000_000, initial=DAY, maximum=DAY)
+"""Neither retries an event during a test, nor lets it become stuck."""
+EAGER = Retry(attempts=1_000_000, initial=0.0001, maximum=0.0001)
+"""Does not pause between probes, so that many streams fail quickly."""
+
+
+class ExpiredError(Exception):
+    """A permanent failure."""
+
+
+class Tenants:
+    """The consumer "hooks". An event's ID is its tenant's name and a number, such as "ann-1".
+
+    Attributes:
+        errors: What the call for a tenant, or for one event, raises.
+        at_most_once: The tenants whose calls are not idempotent.
+        deleted: The tenants for which `intents` raises.
+        during: What the next call for an event does first.
+    """
+
+    def __init__(self, j: Journal) -> None:
+        self.j = j
+        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.errors: dict[str, BaseException] = {}
+        self.at_most_once: set[str] = set()
+        self.deleted: set[str] = set()
+        self.during: dict[str, Callable[[], object]] = {}
+        self.sent: list[str] = []
+        self.at: dict[str, int] = {}
+
+    def append(self, *op_ids: str) -> None:
+        for op_id in op_ids:
+            self.at[op_id] = self.j.append(op_id.rpartition("-")[0], {}, op_id=op_id).position
+
+    def fail(self, *tenants: str) -> None:
+        self.errors |= {tenant: NotPerformed("503 unavailable") for tenant in tenants}
+
+    def lose_answers(self, *tenants: str) -> None:
+        self.at_most_once.update(tenants)
+        self.errors |= {tenant: TimeoutError("no answer") for tenant in tenants}
+
+    def intents(self, event: Committed) -> list[Intent]:
+        if event.stream in self.deleted:
+            raise KeyError(event.stream)
+        idempotent: Any = False if event.stream in self.at_most_once else "forever"
+        send = partial(self._send, event)
+        return [Intent(event.effect_key("post"), send, idempotent=idempotent, permanent=ExpiredError)]
+
+    def _send(self, event: Committed) -> None:
+        self.during.pop(event.op_id, lambda: None)()
+        if error := self.errors.get(event.op_id) or self.errors.get(event.stream):
+            raise error.with_traceback(None)
+        self.sent.append(event.op_id)
+
+    @contextlib.contextmanager
+    def running(self, **options: Any) -> Iterator[None]:
+        defaults: dict[str, Any] = {"intents": self.intents, "concurrency": 8, "retry": PATIENT, "start": "beginning"}
+        with self.admin.journal.consumer("hooks", **defaults | options):
+            wait_until(self.admin.consumers)
+            yield
+
+    def recover(self) -> Settled:
+        return self.j.recover("hooks", intents=self.intents, start="beginning")
+
+    def status(self, stream: str | None = None) -> CursorStatus:
+        (cursor,) = self.admin.consumers(stream=stream)
+        return cursor
+
+    def wait_for(self, *, blocked: int, deferred: int | None = None) -> CursorStatus:
+        """Wait until the consumer has saved these numbers. By default, only the failed events wait."""
+        wanted = (blocked, blocked if deferred is None else deferred)
+        wait_until(lambda: (self.status().blocked_groups, self.status().deferred_events) == wanted)
+        return self.status()
+
+    def catch_up(self) -> None:
+        self.j.wait_for_cursor("hooks", self.j.head(), timeout=60)
+        wait_until(lambda: all(each.action != "retry" for each in self.status().skipped))
+
+    def sent_to(self, tenant: str) -> list[str]:
+        return [op_id for op_id in self.sent if op_id.startswith(f"{tenant}-")]
