@@ -19,6 +19,7 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core import tombstones
 from journal._core.effects.ledger import row_keys
+from journal._core.effects.steps import step_row_keys
 from journal._core.log.cursors import HANDLER_PREFIX
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of, read_epoch
@@ -498,8 +499,7 @@ def state_keys(call: CallRecord) -> tuple[bytes, ...]:
     """Return the keys of the rows of which an effect or step has at most one. The first is that of its result."""
     if call.kind == "effect":
         return row_keys(call.key)
-    result = store.STEPS + store.shorten(call.key)
-    return result, store.PRUNED + store.digest(result)
+    return step_row_keys(call.key)
 
 
 def read_callers(reader: Reader, kind: str, encoded_key: bytes) -> Iterator[Row[CallRecord]]:
