@@ -1,0 +1,638 @@
+"""What a consumer with several workers saves about its waiting events, and how other readers and operators use it."""
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
+from journal._core.consumers.concurrent.saver import Saver
+from journal._core.consumers.progress import deferred
+from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
+from journal._store import scan_all
+from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
+from tests.support.races import Races
+from tests.support.rows import commit
+from tests.support.stubs import Clock, RecordingLogger, Stub, raising
+from tests.support.threads import wait_until
+
+READERS = ["recover", "one worker", "several workers"]
+
+
+def stored_rows(payroll: Payroll) -> list[bytes]:
+    return [row.value for row in scan_all(payroll.admin.journal._store, WAITING)]
+
+
+def finish(payroll: Payroll, reader: str, **options: Any) -> None:
+    """Let a reader handle all events that are left."""
+    payroll.bank.clear()
+    if reader == "recover":
+        assert payroll.recover(**options).stopped is None
+    else:
+        with payroll.consumer(concurrency=1 if reader == "one worker" else 4, **options):
+            payroll.j.wait_for_cursor("wages", payroll.j.head())
+
+
+# Storage
+
+
+def test_healthy_consumer_writes_no_rows(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.scheduler.SLOW_SECONDS", HOUR)
+    monkeypatch.setattr(deferred, "row_key", row_key := Stub(WAITING))
+    with payroll.consumer():
+        payroll.catch_up()
+        row_key.calls.clear()
+        payroll.add("ann 1", "ann 2", "bob 1")
+        wait_until(lambda: payroll.j.cursor("wages") >= payroll.positions["bob 1"])
+
+    assert row_key.calls == []
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_next_reader_gets_only_the_waiting_events_and_the_new_ones(payroll: Payroll, reader: str) -> None:
+    payroll.block_ann()
+    payroll.add("ann 3")
+
+    finish(payroll, reader)
+
+    assert payroll.asked == payroll.paid == ["ann 1", "ann 2", "ann 3"]
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_cursor_passes_the_settled_events_after_the_last_waiting_one(payroll: Payroll, reader: str) -> None:
+    payroll.block_ann()
+
+    finish(payroll, reader)
+    assert payroll.j.cursor("wages") >= payroll.positions["bob 2"]
+    finish(payroll, "one worker" if reader == "recover" else reader)
+    with payroll.consumer(concurrency=4 if reader == "several workers" else 1):
+        payroll.catch_up()
+
+    assert stored_rows(payroll) == []
+
+
+def test_recover_stops_at_a_waiting_event_that_fails_again(payroll: Payroll) -> None:
+    payroll.block_ann()
+    payroll.add("bob 3")
+    payroll.bank.clear()
+    payroll.freeze("ann 2")
+
+    settled = payroll.recover()
+
+    assert settled.stopped
+    assert (settled, settled.stopped.op_id) == (payroll.positions["ann 2"] - 1, "ann 2")
+    assert payroll.paid == ["ann 1"]
+
+
+def test_failure_is_saved_before_it_is_logged(open_journal: Callable[..., Journal]) -> None:
+    saved = []
+
+    def on_line(line: Any) -> None:
+        if line.event == "consumer_failed":
+            saved.extend(stored_rows(payroll))
+
+    log = RecordingLogger(on_line)
+    payroll = Payroll(open_journal(logger=log), log)
+    payroll.block_ann()
+
+    assert any(saved)
+
+
+def test_failure_is_saved_at_once_although_the_workers_stay_busy(
+    payroll: Payroll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.consumers.concurrent.saver.SAVE_SECONDS", HOUR)
+    monkeypatch.setattr("journal._core.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", HOUR)
+    slow = payroll.slow_down("bob")
+    payroll.freeze("ann")
+    payroll.add("bob 1", "ann 1")
+
+    with payroll.consumer():
+        payroll.wait_for_failure("ann 1")
+        slow.open()
+
+
+def test_start_computes_the_groups_again(payroll: Payroll) -> None:
+    payroll.block_ann()
+
+    with payroll.consumer(ordered_by=None):
+        payroll.wait_for("ann 2")
+        assert payroll.wait_for_failure("ann 1")["attempt"] == 2
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_every_reader_keeps_a_retry_after(payroll: Payroll, clock: Clock, reader: str) -> None:
+    payroll.freeze("cat")
+    payroll.add("cat 1")
+    payroll.block_ann(RetryAfter(HOUR))
+    payroll.bank.clear()
+
+    if reader == "recover":
+        stop = payroll.recover().stopped
+        assert stop
+        assert (stop.op_id, stop.retry_at) == ("ann 1", clock.now + HOUR * 10**9)
+    else:
+        with payroll.consumer(concurrency=1 if reader == "one worker" else 4):
+            wait_until(lambda: payroll.log.named("recovery_settled") + payroll.log.named("recovery_stopped"))
+    assert payroll.calls == ["cat 1"]
+
+    clock.advance(HOUR * 10**9)
+    finish(payroll, reader)
+    assert payroll.paid == ["cat 1", "ann 1", "ann 2"]
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_consumer_keeps_the_retry_after_that_recover_has_met(payroll: Payroll, is_running: bool) -> None:
+    if is_running:
+        payroll.block_ann()
+    else:
+        payroll.add("ann 1", "ann 2")
+
+    with contextlib.ExitStack() as stack:
+        if is_running:
+            stack.enter_context(payroll.consumer())
+            payroll.wait_for_failure("ann 1")
+        payroll.freeze("ann 1", error=RetryAfter(HOUR))
+        payroll.recover()
+        payroll.start_counting()
+        if is_running:
+            payroll.catch_up()
+    for _ in range(2):
+        with payroll.consumer(retry=QUICK):
+            payroll.catch_up()
+
+    assert payroll.calls == []
+
+
+def test_slow_event_lets_the_later_ones_be_saved_as_settled(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.scheduler.SLOW_SECONDS", 0.02)
+    slow = payroll.slow_down("ann 1")
+    payroll.add("ann 1", "bob 1")
+
+    with payroll.consumer():
+        payroll.wait_for("bob 1")
+        with pytest.raises(TimeoutError):
+            payroll.j.wait_for_cursor("wages", payroll.positions["ann 1"], 0, only=True)
+        with pytest.raises(TimeoutError):
+            payroll.j.wait_for_cursor("wages", payroll.positions["bob 1"], 0)
+        slow.open()
+        payroll.wait_for("ann 1")
+
+
+@pytest.mark.parametrize("change", ["rewind", "save_cursor", "delete_cursor", "delete"])
+def test_cursor_that_is_replaced_reads_all_events_again(payroll: Payroll, change: str) -> None:
+    payroll.add("cat 1")
+    payroll.block_ann()
+
+    if change == "save_cursor":
+        payroll.j.save_cursor("wages", 0)
+    elif change == "delete_cursor":
+        payroll.j.delete_cursor("wages")
+    else:
+        payroll.admin.move_cursor("wages", 0 if change == "rewind" else None, **BY)
+    assert change == "save_cursor" or stored_rows(payroll) == []
+    with payroll.consumer():
+        payroll.wait_for("bob 2")
+        assert payroll.wait_for_failure("ann 1")["attempt"] == 1
+
+    assert sorted(payroll.asked) == ["ann 1", "bob 1", "bob 2", "cat 1"]
+
+
+def test_forward_move_counts_and_skips_only_the_waiting_events(payroll: Payroll) -> None:
+    payroll.block_ann()
+
+    move = payroll.admin.move_cursor("wages", payroll.positions["bob 1"], **BY)
+    finish(payroll, "several workers")
+
+    assert (move.events, payroll.asked) == (1, ["ann 2"])
+    assert stored_rows(payroll) == []
+
+
+@pytest.mark.lmdb
+def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable[..., Journal], tmp_path: Path) -> None:
+    payroll.block_ann()
+    payroll.j.backup(tmp_path / "backup")
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
+    restored = Payroll(open_journal(tmp_path / "restored"), payroll.log)
+    restored.options["reconcile"] = raising(NotPerformed("not found"))
+    restored.j.confirm_restored(without_logs=True)
+
+    assert list(restored.j.verify()) == []
+    restored.recover(on_uncertain="continue")
+
+    assert restored.asked == ["ann 1", "ann 2"]
+
+
+@pytest.mark.parametrize(
+    "key,value",
+    [
+        (deferred.row_key(FAILED_EVENTS, "wages", 1), b"\x01"),
+        (deferred.row_key(DEFERRED_EVENTS, "wages", 1_000), b""),
+        (deferred.row_key(WAITING + b"x", "wages", 1), b""),
+        (ANSWERED_EVENTS + b"wages" + (1).to_bytes(8), b""),
+    ],
+    ids=["value", "position", "kind", "name"],
+)
+def test_verify_finds_a_malformed_row(payroll: Payroll, key: bytes, value: bytes) -> None:
+    payroll.block_ann()
+    assert list(payroll.j.verify()) == []
+
+    commit(payroll.admin.journal, rows=[(key, value)])
+
+    assert len(list(payroll.j.verify())) == 1
+
+
+@pytest.mark.parametrize("facade", ["sync"], indirect=True)
+@pytest.mark.parametrize("step", ["read_positions", "settled_through"])
+def test_recover_starts_again_if_the_rows_are_deleted_while_it_reads_them(
+    payroll: Payroll, races: Races, step: str
+) -> None:
+    def save_as_the_previous_version() -> None:
+        j = payroll.admin.journal
+        key, row = b"\x02wages", deferred.cursors.read_row(j._store, "wages")
+        commit(j, rows=[(key, journal._store.encode(deferred.replace(row, read_through=None)))])
+        j._run(deferred.delete_void_rows("wages"))
+
+    payroll.block_ann()
+    races.before(deferred, step, save_as_the_previous_version)
+    if step == "settled_through":
+        payroll.recover()
+
+    finish(payroll, "recover")
+
+    assert payroll.paid == ["ann 1", "ann 2"]
+
+
+# Resends
+
+
+@contextlib.contextmanager
+def with_failing_resend(payroll: Payroll, error: Exception | None = None) -> Iterator[None]:
+    """Run a consumer in which "ann 2" waits for the resend of "ann 1", which lies before the cursor."""
+    with payroll.consumer():
+        payroll.decline("ann 1")
+        payroll.freeze("ann 1", error=error)
+        payroll.resend("ann 1")
+        payroll.wait_for_failure("ann 1")
+        payroll.add("ann 2", "bob 1")
+        payroll.wait_for("bob 1")
+        payroll.start_counting()
+        yield
+
+
+def last_action(payroll: Payroll) -> str:
+    return payroll.admin.status().cursors[0].actions[-1].action
+
+
+def test_resend_holds_its_stream_and_backs_off_like_any_event(payroll: Payroll) -> None:
+    with with_failing_resend(payroll):
+        assert last_action(payroll) == "retry"
+        payroll.bank["ann 1"] = Stub(NotPerformed("down"), None)
+
+    with payroll.consumer(retry=QUICK):
+        payroll.wait_for("ann 2")
+
+    assert payroll.calls == ["ann 1", "ann 1", "ann 2"]
+    assert (last_action(payroll), stored_rows(payroll)) == ("ran", [])
+
+
+def test_resends_of_different_streams_do_not_wait_for_each_other(payroll: Payroll) -> None:
+    with with_failing_resend(payroll):
+        payroll.decline("cat 1")
+        payroll.resend("cat 1")
+        wait_until(lambda: last_action(payroll) == "ran")
+
+    assert payroll.paid == ["cat 1"]
+
+
+def test_resend_that_is_refused_again_is_listed_and_frees_its_stream(payroll: Payroll) -> None:
+    with with_failing_resend(payroll):
+        payroll.freeze("ann 1", error=Declined())
+        assert payroll.admin.retry_consumer("wages", **BY)
+        payroll.wait_for("ann 2")
+
+    (skipped,) = payroll.admin.status().cursors[0].skipped
+    assert (skipped.action, skipped.key) == ("failed", "ann 1")
+
+
+def test_answer_for_an_uncertain_resend_frees_its_stream_at_once(payroll: Payroll) -> None:
+    with with_failing_resend(payroll, TimeoutError()):
+        record = payroll.j.record("ann 1")
+        assert record
+        payroll.admin.resolve("ann 1", Accepted(None), expected_position=record.position, **BY)
+        payroll.wait_for("ann 2")
+
+    assert payroll.calls == ["ann 2"]
+
+
+@pytest.mark.parametrize("failure", ["effect", "intents"])
+def test_recover_at_another_workers_startup_stops_at_a_resend_that_fails(payroll: Payroll, failure: str) -> None:
+    def intents(event: Committed) -> Iterable[Intent]:
+        if (failure, event.op_id) == ("intents", "ann 1"):
+            raise KeyError("ann")
+        return payroll.intents(event)
+
+    with with_failing_resend(payroll):
+        stop = payroll.recover(intents=intents).stopped
+        assert stop
+        assert (stop.op_id, stop.reason, last_action(payroll)) == ("ann 1", "failed", "retry")
+        assert "ann 2" not in payroll.asked
+
+        payroll.bank.clear()
+        assert payroll.recover().stopped is None
+        payroll.add("ann 3")
+        payroll.wait_for("ann 3")
+
+    assert payroll.paid == ["ann 1", "ann 2", "ann 3"]
+
+
+@pytest.mark.parametrize("met_by", ["consumer", "recover"])
+def test_recover_keeps_the_retry_after_of_a_resend_until_it_is_dismissed(payroll: Payroll, met_by: str) -> None:
+    with with_failing_resend(payroll, RetryAfter(HOUR) if met_by == "consumer" else None):
+        payroll.freeze("ann 1", error=RetryAfter(HOUR))
+
+    for _ in range(2):
+        assert payroll.recover().stopped
+    assert payroll.calls == ([] if met_by == "consumer" else ["ann 1"])
+
+    payroll.admin.dismiss_event("wages", payroll.positions["ann 1"], **BY)
+    assert payroll.recover().stopped is None
+    assert payroll.paid == ["ann 2"]
+
+
+def test_single_worker_keeps_the_retry_after_of_a_resend_without_followers(payroll: Payroll) -> None:
+    with payroll.consumer():
+        payroll.decline("ann 1")
+        payroll.freeze("ann 1", error=RetryAfter(HOUR))
+        payroll.resend("ann 1")
+        payroll.wait_for_failure("ann 1")
+    payroll.start_counting()
+
+    with payroll.consumer(concurrency=1):
+        wait_until(lambda: payroll.log.named("recovery_stopped"))
+
+    assert payroll.calls == []
+
+
+def fail_a_resend_in_recover(payroll: Payroll) -> None:
+    """Leave "ann 1" marked as a failed retry, with "ann 2" and "bob 1" unread."""
+    payroll.freeze("ann 1", error=Declined())
+    payroll.add("ann 1")
+    payroll.recover()
+    payroll.freeze("ann 1")
+    payroll.resend("ann 1")
+    payroll.recover()
+    assert last_action(payroll) == "failed"
+    payroll.bank.clear()
+    payroll.add("ann 2", "bob 1")
+    payroll.start_counting()
+
+
+@pytest.mark.parametrize("action", ["retry", "dismiss", "erase"])
+def test_retry_that_was_marked_as_failed_holds_its_stream_without_attempts(payroll: Payroll, action: str) -> None:
+    fail_a_resend_in_recover(payroll)
+    position = payroll.positions["ann 1"]
+
+    with payroll.consumer(retry=QUICK):
+        payroll.wait_for("bob 1")
+        stop = payroll.recover().stopped
+        assert stop
+        assert (stop.position, payroll.asked) == (position, ["bob 1"])
+
+        if action == "retry":
+            payroll.admin.retry_consumer("wages", skipped=position, **BY)
+        elif action == "dismiss":
+            payroll.admin.dismiss_event("wages", position, **BY)
+        else:
+            payroll.j.compact("ann", position, past_cursors=["wages"])
+        payroll.wait_for("ann 2")
+
+    assert payroll.paid[1:] == (["ann 1", "ann 2"] if action == "retry" else ["ann 2"])
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_resend_after_the_cursor_goes_before_the_waiting_events_of_its_stream(payroll: Payroll, reader: str) -> None:
+    payroll.block_ann()
+    with payroll.consumer():
+        payroll.decline("cat 1")
+        payroll.freeze("cat 2")
+        payroll.add("cat 2")
+        payroll.wait_for_failure("cat 2")
+    payroll.resend("cat 1")
+
+    finish(payroll, reader)
+
+    assert [wage for wage in payroll.paid if "cat" in wage] == ["cat 1", "cat 2"]
+
+
+def test_queued_resend_of_an_unread_event_runs_in_its_place(payroll: Payroll) -> None:
+    payroll.recover()
+    payroll.add("ann 1", "ann 2", "ann 3")
+    payroll.admin.skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
+    payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 2"], **BY)
+
+    finish(payroll, "several workers")
+
+    assert (payroll.paid, last_action(payroll)) == (["ann 1", "ann 2", "ann 3"], "ran")
+
+
+# Other actions
+
+
+@pytest.mark.parametrize("action", ["skip", "retry", "retry all", "resolve"])
+def test_action_takes_effect_while_another_streams_call_hangs(payroll: Payroll, action: str) -> None:
+    hanging = payroll.slow_down("bob")
+    payroll.freeze("ann 1", error=TimeoutError() if action == "resolve" else RetryAfter(HOUR))
+    payroll.add("bob 1", "ann 1", "ann 2")
+    position = payroll.positions["ann 1"]
+
+    with payroll.consumer():
+        payroll.wait_for_failure("ann 1")
+        del payroll.bank["ann 1"]
+        if action == "skip":
+            payroll.admin.skip_event("wages", position, **BY)
+        elif action == "resolve":
+            payroll.admin.resolve("ann 1", NotPerformed("it was not paid"), **BY)
+        else:
+            assert payroll.admin.retry_consumer("wages", skipped=position if action == "retry" else None, **BY)
+        wait_until(lambda: "ann 2" in payroll.paid)
+        hanging.open()
+
+    assert payroll.paid == ([] if action == "skip" else ["ann 1"]) + ["ann 2", "bob 1"]
+
+
+def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:
+    with payroll.consumer():
+        for name in ("ann", "bob", "cat", "dan"):
+            payroll.freeze(name)
+            payroll.add(f"{name} 1")
+            payroll.wait_for_failure(f"{name} 1")
+            payroll.add(f"eve {name}")
+            payroll.wait_for(f"eve {name}")
+    slow = payroll.slow_down("ann")
+    payroll.start_counting()
+
+    with payroll.consumer(concurrency=2):
+        slow.wait_until_entered()
+        payroll.admin.retry_consumer("wages", skipped=payroll.positions["dan 1"], **BY)
+        payroll.catch_up()
+        slow.open()
+        payroll.wait_for_failure("dan 1")
+
+    assert payroll.calls[:2] == ["ann 1", "dan 1"]
+
+
+@pytest.mark.parametrize("form", [list, iter])
+@pytest.mark.parametrize("skipped", ["ann 1", "bob 1"])
+def test_running_event_starts_again_after_an_action_unless_that_skips_it(
+    payroll: Payroll, form: Callable[[Any], Iterable[Intent]], skipped: str
+) -> None:
+    def intents(event: Committed) -> Iterable[Intent]:
+        return form([*payroll.intents(event), *([payroll.intent("ann tax")] if event.stream == "ann" else [])])
+
+    slow = [payroll.slow_down("ann 1"), payroll.slow_down("bob 1")]
+    payroll.add("bob 1", "ann 1", "ann 2")
+    with payroll.consumer(intents=intents):
+        for each in slow:
+            each.wait_until_entered()
+        payroll.admin.skip_event("wages", payroll.positions[skipped], force=True, **BY)
+        payroll.add("cat 1")
+        wait_until(lambda: "cat 1" in payroll.paid)
+        for each in slow:
+            each.open()
+        payroll.wait_for("ann 2")
+
+    paid = [wage for wage in payroll.paid if "ann" in wage]
+    assert paid == (["ann 1", "ann 2", "ann tax"] if skipped == "ann 1" else ["ann 1", "ann tax", "ann 2"])
+    assert payroll.failures() == []
+
+
+def test_answer_without_a_resend_does_not_send_a_refusal_that_the_consumer_has_passed(payroll: Payroll) -> None:
+    payroll.block_ann()
+    with payroll.consumer():
+        payroll.decline("cat 1")
+        payroll.admin.resolve("cat 1", NotPerformed("the card was replaced"), **BY)
+        payroll.catch_up()
+    finish(payroll, "several workers")
+
+    assert payroll.calls.count("cat 1") == 1
+    assert [each.op_id for each in payroll.admin.status().cursors[0].skipped] == ["cat 1"]
+
+
+def test_answer_for_an_event_whose_end_was_not_saved_yet_runs_it_again(payroll: Payroll, races: Races) -> None:
+    payroll.bank["ann 1"] = Stub(Declined(), None)
+    payroll.add("ann 1")
+    races.before(Saver, "_next_row", lambda: payroll.admin.resolve("ann 1", NotPerformed("no"), **BY))
+
+    with payroll.consumer():
+        wait_until(lambda: payroll.paid)
+        payroll.wait_for("ann 1")
+
+    assert stored_rows(payroll) == []
+
+
+def test_answers_of_the_program_leave_the_delay_between_attempts(payroll: Payroll) -> None:
+    def on_unresolved(intent: Intent, record: Any) -> str:
+        if record is not None and record.phase == "intent":
+            payroll.j.resolve(intent.key, NotPerformed("no"), expected_position=record.position, reason="asked")
+        return "retry"
+
+    payroll.block_ann(TimeoutError())
+
+    with payroll.consumer(on_unresolved=on_unresolved):
+        payroll.wait_for_failure("ann 1")
+        payroll.catch_up()
+
+    assert payroll.calls == ["ann 1"]
+
+
+def test_skip_and_dismissal_ask_whether_the_consumer_has_passed_the_event(payroll: Payroll) -> None:
+    payroll.block_ann()
+    with payroll.consumer():
+        payroll.freeze("cat 1")
+        payroll.add("cat 1")
+        payroll.wait_for_failure("cat 1")
+    admin, positions = payroll.admin, payroll.positions
+
+    with pytest.raises(ValueError, match="is not stopped at"):
+        admin.skip_event("wages", positions["bob 1"], force=True, **BY)
+    with pytest.raises(ValueError, match="or use force"):
+        admin.skip_event("wages", positions["ann 2"], **BY)
+    assert not admin.dismiss_event("wages", positions["cat 1"], **BY)
+    assert not admin.retry_consumer("wages", skipped=positions["ann 2"], **BY)
+
+
+def test_skip_needs_force_only_for_the_events_own_doubt(payroll: Payroll) -> None:
+    payroll.block_ann(TimeoutError())
+    with payroll.consumer():
+        payroll.freeze("cat 1")
+        payroll.add("cat 1")
+        payroll.wait_for_failure("cat 1")
+
+    payroll.admin.skip_event("wages", payroll.positions["cat 1"], **BY)
+    with pytest.raises(errors.EffectConflictError, match="may have happened"):
+        payroll.admin.skip_event("wages", payroll.positions["ann 1"], **BY)
+
+
+@pytest.mark.parametrize("removal", ["erase", "reset"])
+def test_blocked_stream_keeps_only_its_own_events_from_being_removed(payroll: Payroll, removal: str) -> None:
+    def remove(stream: str) -> object:
+        return payroll.j.reset(stream) if removal == "reset" else payroll.admin.erase_stream(stream, **BY)
+
+    payroll.block_ann()
+
+    remove("bob")
+    with pytest.raises(errors.InvalidCompactionError, match="has not reached"):
+        remove("ann")
+    finish(payroll, "several workers")
+
+    assert payroll.paid == ["ann 1", "ann 2"]
+
+
+def test_erasure_clears_the_errors_of_waiting_events(payroll: Payroll) -> None:
+    def intents(event: Committed) -> Iterable[Intent]:
+        if event.stream == "ann":
+            raise KeyError("bob's address")
+        return payroll.intents(event)
+
+    payroll.add("ann 1", "bob 1")
+    with payroll.consumer(intents=intents):
+        payroll.wait_for("bob 1")
+        assert b"address" in b"".join(stored_rows(payroll))
+
+        payroll.admin.erase_stream("bob", **BY)
+        payroll.add("ann 2")  # This makes the consumer write the row again.
+        payroll.catch_up()
+
+    assert b"address" not in b"".join(stored_rows(payroll))
+
+
+@pytest.mark.parametrize("past_cursors", [[], ["wages"]])
+def test_compaction_cannot_pass_a_cursor_with_waiting_events(payroll: Payroll, past_cursors: list[str]) -> None:
+    payroll.block_ann()
+
+    with pytest.raises(errors.InvalidCompactionError, match="has events that wait"):
+        payroll.j.compact("bob", payroll.positions["bob 2"], past_cursors=past_cursors)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_waiting_event_that_the_previous_version_has_compacted_is_an_error(
+    payroll: Payroll, monkeypatch: pytest.MonkeyPatch, is_running: bool
+) -> None:
+    monkeypatch.setattr("journal._core.removal.compaction._Compaction._check_cursors", Stub(None))
+    payroll.block_ann()
+
+    with contextlib.ExitStack() as stack:
+        if is_running:
+            stack.enter_context(payroll.consumer())
+            payroll.wait_for_failure("ann 1")
+        payroll.j.compact("ann", payroll.positions["ann 1"])
+        payroll.admin.retry_consumer("wages", **BY)
+        if not is_running:
+            stack.enter_context(payroll.consumer())
+        wait_until(lambda: any("CompactedCursorError" in fields.get("error", "") for fields in payroll.failures()))
+
+    assert payroll.paid == []
