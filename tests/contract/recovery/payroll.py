@@ -67,7 +67,7 @@ class Payroll:
 
     def _pay(self, wage: str) -> None:
         self.calls.append(wage)
-        self.bank.get(wage, self.bank.get(wage.split()[0], str))()
+        self.bank.get(wage, self.bank.get(wage.split(maxsplit=1)[0], str))()
         self.paid.append(wage)
 
     def consumer(self, **options: Any) -> contextlib.AbstractContextManager[Any]:

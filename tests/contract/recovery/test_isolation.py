@@ -285,6 +285,7 @@ def test_event_stays_in_doubt_if_its_retry_does_not_reach_the_effect(payroll: Pa
 def test_outage_reaches_only_a_few_streams_and_the_rest_is_read(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
+    monkeypatch.setattr("recovery.scheduling.breaker._PROBE_SECONDS_MIN", HOUR)
     if not isinstance(error, RetryAfter):
         monkeypatch.setattr("journal._core.consumers.concurrent.coordinator.RETRY_DEFAULT", Retry(initial=HOUR))
     names = [f"firm{number}" for number in range(20)]
