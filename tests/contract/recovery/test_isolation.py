@@ -84,8 +84,8 @@ def test_each_kind_of_stop_holds_up_only_its_stream(payroll: Payroll, reason: st
 def test_event_that_cannot_be_decoded_holds_up_only_its_stream(open_journal: Callable[..., Journal]) -> None:
     with open_journal() as old:
         old.append("ann", {"euros": 1}, op_id="ann 1")
-        for wage in ("ann 2", "bob 1"):
-            last = old.append(wage[:3], {"cents": 1}, op_id=wage)
+        old.append("ann", {"cents": 1}, op_id="ann 2")
+        last = old.append("bob", {"cents": 1}, op_id="bob 1")
     log = RecordingLogger()
     payroll = Payroll(open_journal(events=Wage, logger=log), log)
 

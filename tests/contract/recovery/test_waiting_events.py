@@ -6,13 +6,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
 from journal._core.consumers.concurrent.saver import Saver
 from journal._core.consumers.progress import deferred
+from journal._core.log.cursors import cursor_key, read_row
 from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
-from journal._store import scan_all
+from journal._store import encode, scan_all
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.races import Races
 from tests.support.rows import commit
@@ -252,8 +254,9 @@ def test_recover_starts_again_if_the_rows_are_deleted_while_it_reads_them(
 ) -> None:
     def save_as_the_previous_version() -> None:
         j = payroll.admin.journal
-        key, row = b"\x02wages", deferred.cursors.read_row(j._store, "wages")
-        commit(j, rows=[(key, journal._store.encode(deferred.replace(row, read_through=None)))])
+        row = read_row(j._store, "wages")
+        assert row
+        commit(j, rows=[(cursor_key("wages"), encode(replace(row, read_through=None)))])
         j._run(deferred.delete_void_rows("wages"))
 
     payroll.block_ann()
