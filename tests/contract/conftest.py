@@ -28,6 +28,7 @@ SAME_IN_BOTH_APIS = (
     "log/test_snapshot_internals.py",
     "log/test_upcast.py",
     "maintenance/test_resolve_clear.py",
+    "recovery/test_stream_repairs.py",
     "test_arguments.py",
     "test_values.py",
     # The store decides these.

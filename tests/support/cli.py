@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import shlex
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +58,12 @@ def run_json(*arguments: object) -> list[Any]:
     result = run(*arguments, "--json")
     assert result.exit_code in (0, 1), result.output
     return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def printed_command(output: str, start: str) -> list[str]:
+    """Return the arguments of the first command that some output suggests, and that starts with the given words."""
+    line = next(line for line in output.splitlines() if line.startswith(f"    journal {start} "))
+    return shlex.split(line)[1:]
 
 
 def audit_findings(*paths: Path) -> list[Any]:

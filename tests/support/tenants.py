@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
@@ -81,15 +82,28 @@ class Tenants:
         (cursor,) = self.admin.consumers(stream=stream)
         return cursor
 
+    def block(self, count: int) -> None:
+        """Append an event for each of many tenants, named "t0" and so on, whose calls fail."""
+        names = [f"t{number}" for number in range(count)]
+        self.fail(*names)
+        self.append(*(f"{name}-1" for name in names))
+
     def wait_for(self, *, blocked: int, deferred: int | None = None) -> CursorStatus:
         """Wait until the consumer has saved these numbers. By default, only the failed events wait."""
         wanted = (blocked, blocked if deferred is None else deferred)
-        wait_until(lambda: (self.status().blocked_groups, self.status().deferred_events) == wanted)
+        counts = attrgetter("blocked_groups", "deferred_events")
+        wait_until(lambda: counts(self.status()) == wanted, is_expensive=blocked > 100)
         return self.status()
 
     def catch_up(self) -> None:
         self.j.wait_for_cursor("hooks", self.j.head(), timeout=60)
         wait_until(lambda: all(each.action != "retry" for each in self.status().skipped))
+
+    def check_flowing(self) -> None:
+        """Check that a healthy tenant's new event is sent."""
+        op_id = f"healthy-{len(self.at)}"
+        self.append(op_id)
+        wait_until(lambda: op_id in self.sent)
 
     def sent_to(self, tenant: str) -> list[str]:
         return [op_id for op_id in self.sent if op_id.startswith(f"{tenant}-")]

@@ -111,22 +111,23 @@ def _count(counted: int, saved: int) -> int:
 
 
 class FailedRetries:
-    """Finds the failed retry that keeps a later one queued. `skipped` has the last action on some skipped events."""
+    """Finds the failed retry that holds up a later event. `skipped` has the last action on some skipped events."""
 
     def __init__(self, reader: _store.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
         # With several workers, it holds up only its group. Only the consumer's code knows that, so assume the default.
         self._row = row
-        self.is_per_stream = row.read_through is not None and row.kind == "consume"
+        self._is_per_stream = row.read_through is not None and row.kind == "consume"
         self._first: dict[str | None, int] = {}
         for position, last in skipped.items():
-            line = last.stream if self.is_per_stream else None
+            line = last.stream if self._is_per_stream else None
             if line not in self._first and row.stream in (None, last.stream) and answers.blocks_retries(reader, last):
                 self._first[line] = position
 
-    def before(self, position: int, stream: str | None) -> int | None:
-        """Return the position of the failed retry for which an event's retry waits, if there is one."""
-        first = self._first.get(stream if self.is_per_stream else None, position)
-        return first if first < position and self._row.stream in (None, stream) else None
+    def before(self, position: int, stream: str | None, *, is_unread: bool = False) -> int | None:
+        """Return the position of the failed retry for which an event waits, if there is one."""
+        first = self._first.get(stream if self._is_per_stream else None, position)
+        can_wait = self._row.stream in (None, stream) and (self._row.read_through is not None or not is_unread)
+        return first if can_wait and first < position else None
 
 
 def failures_max(reader: _store.Reader) -> int | None:

@@ -1,7 +1,6 @@
 """An operator unblocks consumers with only the commands that `journal status` prints."""
 
 import os
-import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -14,10 +13,11 @@ from prometheus_client import CollectorRegistry
 import journal
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
-from tests.support.cli import run, run_json
+from tests.support.cli import printed_command, run, run_json
 from tests.support.interpreter import Interpreter
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
+from tests.support.tenants import DAY, EAGER, Tenants
 from tests.support.threads import BackgroundCall, wait_until
 
 HOSTILE = "--force '\" $(id) `id` \\\n\x1b[2J\u202e"
@@ -42,13 +42,12 @@ class Terminal:
         interpreter.run("from tests.support.cli import CliRunner, app")
 
     def status(self, receipts: Receipts, exit_code: int) -> str:
-        return self._execute(["status", str(receipts.location)], exit_code)
+        return self.execute(["status", str(receipts.location)], exit_code)
 
     def paste(self, output: str, command: str, answers: str = "") -> str:
-        line = next(line for line in output.splitlines() if line.startswith(f"    journal {command} "))
-        return self._execute(shlex.split(line)[1:], 0, answers)
+        return self.execute(printed_command(output, command), 0, answers)
 
-    def _execute(self, arguments: list[str], exit_code: int, answers: str = "") -> str:
+    def execute(self, arguments: list[str], exit_code: int, answers: str = "") -> str:
         credentials = {name: os.environ.get(name) for name in ("PGUSER", "PGPASSWORD")}
         options = {"input": answers, "env": credentials, "catch_exceptions": False}
         self._interpreter.run(f"result = CliRunner().invoke(app, {arguments!r}, **{options!r})")
@@ -165,8 +164,16 @@ def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_pa
         ("cursor receipts --to=start --reason=x", 2, "not a position"),
         ("cursor receipts --delete --at=9 --reason=x", 2, "receipts"),
         ("retry --consumer=receipts --dry-run", 2, "no option for jobs"),
+        ("retry --consumer=receipts --stream=orders --reason=x", 2, "--resend"),
+        ("retry --consumer=receipts --force --reason=x", 2, "--resend"),
+        ("retry --consumer=receipts --stream=orders --resend --reason=x", 1, "no given-up event"),
+        ("skip receipts --stream=orders --reason=x", 2, "with --dismiss"),
+        ("skip receipts 1 --stream=orders --dismiss --reason=x", 2, "either a position"),
+        ("skip receipts 1 --dry-run", 2, "needs --stream"),
+        ("skip receipts --stream=orders --dismiss", 2, "--reason"),
+        ("skip receipts --stream=orders --dismiss --reason=x", 1, "no waiting event"),
         ("retry --consumer=receipts --reason=x", 1, "no failed event"),
-        ("retry 1 --consumer=receipts --reason=x", 1, "no skipped event"),
+        ("retry 1 --consumer=receipts --reason=x", 1, "no failed or skipped event"),
     ],
 )
 def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, exit_code: int, message: str) -> None:
@@ -206,8 +213,7 @@ def test_effect_that_may_have_happened_is_skipped_with_force(
 def run_printed_resolve(location: Path | str) -> str:
     """Run the first `journal resolve` that `status` prints, and return the status."""
     output = run("status", location).output
-    line = next(line for line in output.splitlines() if line.startswith("    journal resolve "))
-    result = run(*shlex.split(line)[1:])
+    result = run(*printed_command(output, "resolve"))
     assert result.exit_code == 0, result.output
     return output
 
@@ -269,3 +275,84 @@ def test_printed_command_continues_a_job_whose_result_cannot_be_stored(tmp_path:
 
     assert (app.recover().completed, charge.count) == (1, 1)
     app.close()
+
+
+def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:
+    def status(*options: str, exit_code: int) -> str:
+        return terminal.execute(["status", str(tmp_path), *options], exit_code)
+
+    def apply(output: str, command: str, expected: str) -> None:
+        (line,) = (line for line in output.splitlines() if "--stream=" in line and f"journal {command} " in line)
+        *arguments, dry_run = printed_command(line, command)
+        assert expected in terminal.execute([*arguments, dry_run], 0)
+        terminal.execute([*arguments, "--reason=ticket"], 0)
+        tenants.check_flowing()
+
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        tenants.block(998)
+        tenants.lose_answers("ann")
+        tenants.fail("bob")
+        tenants.append("bob-1", "ann-1", "bob-2", "ann-2")
+        with tenants.running(retry=EAGER):
+            tenants.wait_for(blocked=1_000, deferred=1_002)
+            Admin(j).retry_consumer("hooks", skipped=tenants.at["ann-1"], actor="eve", reason="look it up")
+            wait_until(lambda: tenants.status().is_stuck, is_expensive=True)
+            overview = " ".join(status(exit_code=1).split())
+            assert "1,000 streams, with 1,002 events" in overview
+            assert "Event 'ann-1'" in overview
+            assert ("bob" in overview, "bob" in status("--full", exit_code=1)) == (False, True)
+            tenants.check_flowing()
+
+            del tenants.errors["ann"]
+            terminal.paste(status("--stream=ann", exit_code=1), "resolve", "no\nnot in the provider's log\n")
+            wait_until(lambda: "ann-2" in tenants.sent)
+            apply(status("--stream=bob", exit_code=0), "skip", "gives up 2 events")
+            tenants.wait_for(blocked=998)
+            del tenants.errors["bob"]
+            apply(status("--stream=bob", exit_code=0), "retry", "resends 2 events")
+            wait_until(lambda: "bob-2" in tenants.sent)
+
+    assert (tenants.sent_to("ann"), tenants.sent_to("bob")) == (["ann-1", "ann-2"], ["bob-1", "bob-2"])
+
+
+def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, terminal: Terminal) -> None:
+    with journal.open(receipts.location) as j:
+        tenants = Tenants(j)
+        tenants.errors |= {"ann": journal.RetryAfter(DAY), "bob": journal.RetryAfter(DAY), HOSTILE: TimeoutError()}
+        tenants.append("ann-1", "bob-1", f"{HOSTILE}-1", f"{HOSTILE}-2")
+        with tenants.running():
+            tenants.wait_for(blocked=3, deferred=4)
+            assert (metric(j, "journal_consumer_blocked_groups"), metric(j, "journal_consumer_at_bound")) == (3, 0)
+            assert metric(j, "journal_consumer_deferred_events") == 4
+            assert metric(j, "journal_consumer_unread_age_seconds") == metric(j, "journal_consumer_probing") == 0
+            del tenants.errors["ann"], tenants.errors["bob"]
+
+            terminal.paste(terminal.execute(["status", j.path, "--stream=bob"], 0), "retry")
+            tenants.wait_for(blocked=2, deferred=3)
+            output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
+            assert "journal cursor" not in output
+            preview = printed_command(output[output.index("To count") :], "skip")
+            assert "Without force, 1 event would be left out" in terminal.execute(preview, 0)
+            assert "dismissed 1 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
+            terminal.paste(output, "skip")
+
+            assert tenants.wait_for(blocked=1).op_id == "ann-1"
+            refusal = terminal.execute(["store", "compact", j.path, "bob", f"--through={tenants.at['bob-1']}"], 2)
+            assert "--past-cursor" not in refusal
+    assert tenants.sent == ["bob-1"]
+
+
+def test_status_offers_to_dismiss_a_failed_resend_instead_of_skipping_it(tmp_path: Path, terminal: Terminal) -> None:
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        tenants.fail("ann")
+        tenants.append("ann-1")
+        with tenants.running():
+            tenants.wait_for(blocked=1)
+            terminal.paste(terminal.execute(["status", j.path], 0), "skip")
+            tenants.catch_up()
+            terminal.paste(terminal.execute(["status", j.path], 0), "retry")
+            tenants.wait_for(blocked=1)
+
+            assert "has dismissed" in terminal.paste(terminal.execute(["status", j.path], 0), "skip")

@@ -30,6 +30,7 @@ ACTION_PATHS = (
     "skipped",
     "dismiss",
     "cursor",
+    "repair",
 )
 PAGES = {
     "": "lost@example.org",

@@ -21,6 +21,7 @@ from tests.support.payouts import Payouts
 from tests.support.races import Races
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
+from tests.support.tenants import DAY, EAGER, ExpiredError, Tenants
 from tests.support.threads import wait_until
 
 SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
@@ -346,3 +347,100 @@ def test_overview_reports_a_run_of_refusals_and_an_old_skip(page: Page, tmp_path
         expect(page.locator("#attention")).not_to_contain_text("No effect needs attention")
         page.locator(".notice", has_text="skipped for a week").get_by_role("link").click()
         expect(page.locator("#history")).to_contain_text("ana: later")
+
+
+@pytest.mark.needs("chromium")
+def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(page: Page, tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        tenants = Tenants(j)
+        tenants.block(998)
+        tenants.lose_answers("ann")
+        tenants.fail("bob")
+        tenants.append("bob-1", "ann-1", "bob-2", "ann-2")
+        with tenants.running(retry=EAGER):
+            tenants.wait_for(blocked=1_000, deferred=1_002)
+            page.goto(str(client.base_url))
+            expect(page.locator("#attention")).to_contain_text("1,000 streams, with 1,002 events")
+
+            page.goto(f"{client.base_url}streams?prefix=an")
+            page.get_by_role("link", name="ann").click()
+            expect(page.locator(".waiting-events")).to_contain_text("1 event behind it")
+            page.locator(".waiting-events").get_by_role("link", name="Actions").click()
+            page.get_by_label("Retry now").check()
+            submit(page, "Apply", "tries again")
+            wait_until(lambda: tenants.status().reason == "uncertain", is_expensive=True)
+            tenants.check_flowing()
+            del tenants.errors["ann"]
+            page.locator(".waiting-events").get_by_role("link", name='"post"').click()
+            page.locator("input[value=not-performed]").check()
+            page.get_by_label("Reason").fill("not in the provider's log")
+            page.locator("#actions button").click()
+            expect(page.get_by_role("status")).to_contain_text("recorded as not performed")
+            wait_until(lambda: "ann-2" in tenants.sent)
+
+            page.goto(f"{client.base_url}consumer?name=hooks")
+            expect(page.locator(".waiting-events")).not_to_contain_text("bob")
+            page.get_by_label("Stream", exact=True).fill("bob")
+            page.get_by_role("button", name="Find the stream").click()
+            expect(page.locator(".waiting-events")).to_contain_text("bob-1")
+            page.get_by_role("link", name="Give up its waiting events").click()
+            expect(page.locator("#preview")).to_contain_text("gives up 2 events")
+            submit(page, "Give up the waiting events", "Gave up 2 events")
+            tenants.wait_for(blocked=998)
+            tenants.check_flowing()
+
+            del tenants.errors["bob"]
+            page.get_by_role("link", name="Resend its given-up events").click()
+            submit(page, "Resend the given-up events", "Queued 2 events")
+            wait_until(lambda: "bob-2" in tenants.sent)
+            tenants.check_flowing()
+
+    assert (tenants.sent_to("ann"), tenants.sent_to("bob")) == (["ann-1", "ann-2"], ["bob-1", "bob-2"])
+
+
+def test_forms_for_one_stream_leave_the_others_alone(tmp_path: Path) -> None:
+    def post(path: str, stream: str | None, action: str, position: int, **form: str) -> int:
+        form |= {"action": action, "position": str(position), "reason": "ticket"}
+        query = {"name": "hooks", "stream": stream or ""}
+        return client.post(path, params=query, data=form).status_code
+
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        tenants = Tenants(j)
+        tenants.errors |= dict.fromkeys(["ann", "bob", "cyd"], journal.RetryAfter(DAY)) | {HOSTILE: TimeoutError()}
+        tenants.append("ann-1", "bob-1", "cyd-1", f"{HOSTILE}-1")
+        with tenants.running():
+            tenants.wait_for(blocked=4)
+            tenants.errors.clear()
+            for path in ("consumer", "repair"):
+                response = client.get(path, params={"name": "hooks", "stream": HOSTILE, "action": "dismiss-stream"})
+                assert (response.status_code, "<img" in response.text) == (200, False)
+
+            assert post("consumer", None, "retry", tenants.at["bob-1"]) == 409
+            assert post("consumer", "bob", "retry", tenants.at["bob-1"]) == 303
+            tenants.wait_for(blocked=3)
+            assert post("repair", HOSTILE, "dismiss-stream", j.head()) == 409
+            assert post("repair", HOSTILE, "dismiss-stream", tenants.at["cyd-1"], force="on") == 409
+            assert post("repair", HOSTILE, "dismiss-stream", j.head(), force="on") == 303
+            tenants.wait_for(blocked=2)
+            assert tenants.sent == ["bob-1"]
+            assert post("consumer", None, "retry-all", tenants.at["ann-1"]) == 303
+            tenants.catch_up()
+    assert sorted(tenants.sent) == ["ann-1", "bob-1", "cyd-1"]
+
+
+def test_forecast_names_a_failed_retry_only_for_its_own_stream(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        tenants = Tenants(j)
+        tenants.errors |= {"ann": ExpiredError(), "bob": ExpiredError()}
+        tenants.append("ann-1", "bob-1", "ann-2")
+        tenants.recover()
+        tenants.fail("ann")
+        Admin(j).resend_stream("hooks", "ann", through=tenants.at["ann-1"], actor="eve", reason="fixed")
+        tenants.recover()
+        with tenants.running():
+            tenants.wait_for(blocked=1)
+
+        keys = [json.dumps([op_id[:3], 1, op_id, "post"]) for op_id in ("bob-1", "ann-2")]
+        pages = [client.get("effect", params={"key": key}).text for key in keys]
+
+    assert ["once the failed retry" in text for text in pages] == [False, True]

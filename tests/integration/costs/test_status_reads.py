@@ -1,0 +1,110 @@
+"""What the reports for operators read while many events of a consumer wait."""
+
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+import journal
+from journal._storage.lmdb.store import LmdbStore
+from journal.admin import Admin
+from journal.contrib.prometheus import JournalCollector
+from tests.integration.ui.support import mounted
+from tests.support.cli import run
+from tests.support.tenants import BY, EAGER, Tenants
+
+Measure = Callable[[Path], dict[str, int]]
+
+
+@pytest.fixture
+def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
+    """Return a function that counts the reads and the rows of each report."""
+    work: Counter[str] = Counter()
+
+    def count(method: str, size: Callable[[Any], int]) -> None:
+        read = getattr(LmdbStore, method)
+
+        def counted(*arguments: Any, **options: Any) -> Any:
+            result = read(*arguments, **options)
+            work["all"] += 1 + size(result)
+            return result
+
+        monkeypatch.setattr(LmdbStore, method, counted)
+
+    for method in ("get", "scan", "scan_back", "read_log", "read_records"):
+        count(method, len)
+    count("locate", lambda ranges: len(ranges) + sum(map(len, ranges)))
+    count("read_operations", lambda page: len(page.operations))
+    count("count", int)
+
+    def work_of(report: Callable[[], object]) -> int:
+        work.clear()
+        assert report()
+        return work["all"]
+
+    def measure(location: Path) -> dict[str, int]:
+        found = {"command": work_of(lambda: run("status", location).exit_code in (0, 1))}
+        with journal.open(location) as j, mounted(j) as client:
+            Admin(j).status()  # A service keeps its handle, and so reads each action only once.
+            registry = CollectorRegistry()
+            registry.register(JournalCollector(j))
+            found["status"] = work_of(Admin(j).status)
+            found["overview"] = work_of(lambda: client.get("").is_success)
+            found["scrape"] = work_of(lambda: list(registry.collect()))
+        return found
+
+    return measure
+
+
+def fail_streams(location: Path, numbers: range, kind: str) -> None:
+    """Let further streams fail, so that `numbers.stop` are blocked."""
+    with journal.open(location) as j:
+        tenants = Tenants(j)
+        names = [f"t{number}" for number in range(numbers.stop)]
+        error = TimeoutError("no answer") if kind == "in doubt" else journal.NotPerformed("down")
+        tenants.errors = dict.fromkeys(names, error)
+        tenants.deleted = set(names) if kind == "intents" else set()
+        tenants.append(*(f"t{number}-1" for number in numbers))
+        with tenants.running(retry=EAGER):
+            tenants.wait_for(blocked=numbers.stop)
+
+
+@pytest.mark.parametrize("kind", ["not performed", "in doubt", "intents"])
+def test_reports_read_a_bounded_part_of_the_failing_streams(tmp_path: Path, measure: Measure, kind: str) -> None:
+    with journal.open(tmp_path) as j:  # A status searches the last 1,024 records, so the log must have as many.
+        j.append_all("old", [(str(number), {}) for number in range(1_024)])
+        j.recover("hooks", intents=lambda _: [])
+    work = []
+    for numbers in (range(10), range(10, 280), range(280, 560)):
+        fail_streams(tmp_path, numbers, kind)
+        work.append(measure(tmp_path))
+    few, many, more = work
+
+    assert max(more[name] / few[name] for name in few) < 10
+    # A scrape also counts the rows of the whole journal, unless that is slow enough to be cached.
+    assert max(more[name] - many[name] for name in few if name != "scrape") < 20
+
+
+def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tmp_path: Path, measure: Measure) -> None:
+    count = 3_000
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        tenants.fail("ann")
+        j.append_all("ann", [(f"ann-{number}", {}) for number in range(count)])
+        with tenants.running():
+            tenants.wait_for(blocked=1, deferred=count)
+    waiting = measure(tmp_path)
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        with tenants.running():
+            Admin(j).dismiss_stream("hooks", "ann", **BY)
+            tenants.catch_up()
+        assert len(tenants.status().actions) == 1_000
+    dismissed = measure(tmp_path)
+
+    assert max(waiting["command"], waiting["status"], waiting["overview"]) < 500
+    assert max(dismissed["status"], dismissed["overview"]) < 500
+    assert dismissed["command"] < 1.5 * count
