@@ -1,5 +1,7 @@
 """The status of a consumer with several workers, in which a failure holds up only its own stream."""
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -303,3 +305,25 @@ def test_grace_period_needs_no_attention_because_another_stream_is_stuck(tenants
         wait_until(lambda: tenants.status().is_stuck)
 
         assert tenants.admin.attention() == []
+
+
+def test_deaths_without_an_effect_are_not_blamed_on_a_waiting_stream(tmp_path: Path, clock: ManualClock) -> None:
+    program = f"""if True:
+        import journal, os, sys
+        j = journal.open(sys.argv[1], clock=lambda: {clock()})
+        j.consume("hooks", intents=lambda event: os._exit(0), concurrency=8)
+    """
+    with journal.open(tmp_path, clock=clock) as j:
+        tenants = Tenants(j)
+        tenants.errors["ann"] = RetryAfter(DAY)
+        tenants.append("ann-1")
+        with tenants.running():
+            tenants.wait_for(blocked=1)
+        tenants.append("bob-1")
+        for _ in range(5):
+            subprocess.run([sys.executable, "-c", program, tmp_path], check=True)
+        assert tenants.status().reason == "failed"
+
+        clock.advance(300)
+
+        assert (tenants.status().reason, tenants.status().op_id, tenants.status().key) == ("crashing", "bob-1", None)
