@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
 from journal._core.log.snapshots import StaleStateError
-from journal._core.requests import Suspended
+from journal._core.requests import CursorChangedError, Suspended
 from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
@@ -44,6 +44,8 @@ if TYPE_CHECKING:
     from tests.faults.simulation.simulation import Simulation
 
 SETTLED: Final = (ACCEPTED, UNCERTAIN)
+_REJECTIONS: Final = (Suspended, _ValueArrived, _ChangedError, StaleStateError, CursorChangedError)
+"""With these, a decision rejects its own write."""
 
 
 def _first_remembered(events: list[StoredEffectEvent], window: float | None) -> StoredEffectEvent:
@@ -67,6 +69,8 @@ class Audit:
         self.events: defaultdict[Any, list[Row]] = defaultdict(list)
         self.rejected: dict[StoredEffectEvent, Call] = {}
         """The intents whose `run` succeeded with a result that cannot be stored."""
+        self.excused: set[Process] = set()
+        """The processes that may have left an intent in flight."""
         self._written_in: dict[StoredEffectEvent, int] = {}
         self._ran: set[StoredEffectEvent] = set()
         self._in_flight: dict[bytes, Process] = {}
@@ -300,9 +304,8 @@ class Audit:
 
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
-        if isinstance(
-            write.result, Suspended | _ValueArrived | _ChangedError | StaleStateError
-        ):  # The decision has rejected its own write.
+        is_refused_action = type(write.result) is ValueError and self.sim.name == "consumers"
+        if is_refused_action or isinstance(write.result, _REJECTIONS):
             return
         self.sim.check(isinstance(write.result, JournalError), "unexpected error in a commit", write.result)
         if isinstance(write.request, Decision) or not process.can_commit:
@@ -310,6 +313,7 @@ class Audit:
 
     def excuse(self, process: Process) -> None:
         """Allow the current intents of a process to stay in flight until it ends."""
+        self.excused.add(process)
         self._in_flight = {key: owner for key, owner in self._in_flight.items() if owner is not process}
 
     def check_in_flight(self) -> None:

@@ -8,7 +8,12 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from journal._core.commands import CommandCall, Transaction
+from journal._core.consumers.concurrent import attempts
+from journal._core.consumers.concurrent.attempts import Attempts
+from journal._core.consumers.concurrent.feed import Feed
+from journal._core.consumers.concurrent.saver import Saver
 from journal._core.consumers.consume import EffectConsumer
+from journal._core.consumers.progress import deferred
 from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
 from journal._core.effects.calls import EffectCall, Progress
@@ -18,6 +23,7 @@ from journal._core.requests import Acquire, Run
 from journal._core.stored_jobs import reading, topics
 from journal._format import job_index as keys
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
+from journal._format.tables import DEFERRED_EVENTS
 from journal._storage import gaps
 from journal._store import STREAMS, Write
 from journal.app._engine.changes import endings
@@ -33,6 +39,7 @@ from journal.app._engine.running.recording import JobRecorder, Recorder
 from journal.app.read_models.tables import Tables
 from recovery import Verdict
 from recovery.halts import Halts
+from recovery.scheduling.scheduler import Scheduler
 
 
 class Bug(NamedTuple):
@@ -144,13 +151,49 @@ COMMAND_BUGS: Final = {
     "key is not stored": Bug(CommandCall, "send", _omit_key, "without their key|without storing its key"),
 }
 
+
+def _without_deferred_rows(real: Any, saver: Saver) -> Any:
+    rows = yield from real(saver)
+    return [(key, value) for key, value in rows if not key.startswith(DEFERRED_EVENTS)]
+
+
+def _raise_the_bound(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> None:
+    real(scheduler, *arguments)
+    scheduler._doubts_max += 1
+
+
+_MIXED: Final[dict[str, Any]] = {"scenario": "mixed"}
+_BLOCKED: Final[dict[str, Any]] = {"scenario": "blocked"}
+_OUTAGE: Final = _BLOCKED | {"outages": 20, "backlog": 20, "repair": 0}
+
 CONSUMER_BUGS: Final = {
+    "cursor passes a deferred event": Bug(
+        Scheduler, "settled_through", lambda _, scheduler, _saved: scheduler.read_through, "saved cursor", _BLOCKED
+    ),
+    "deferred event is not saved": Bug(Saver, "_changed_rows", _without_deferred_rows, "has no row", _BLOCKED),
+    "start forgets the deferred events": Bug(Feed, "add_again", _do_nothing, "saved cursor|started ahead", _BLOCKED),
+    "recover passes the deferred events": Bug(
+        deferred, "settled_through", lambda *_, row, **__: row.read_through, "saved cursor", _BLOCKED
+    ),
+    "retry stays out of its group": Bug(Feed, "add_retries", _do_nothing, "ahead of a retry|never ran", _BLOCKED),
+    "bound is too high": Bug(Scheduler, "__init__", _raise_the_bound, "beyond the bound", _OUTAGE),
+    "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the bound|does not count", _OUTAGE),
+    "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
+    "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_: None, "never ran", _BLOCKED),
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
     "checkpoint is ignored": Bug(
-        ReadModelConsumer, "_read_events", _read_after_saved_cursor, "each event once", {"restore": 0, "rebuild": 0}
+        ReadModelConsumer,
+        "_read_events",
+        _read_after_saved_cursor,
+        "each event once",
+        _MIXED | {"restore": 0, "rebuild": 0},
     ),
     "gap is ignored": Bug(
-        restores, "surviving_cursor", lambda _real, _reader, cursor, _head: cursor, "lost checkpoint", {"restore": 1}
+        restores,
+        "surviving_cursor",
+        lambda _real, _reader, cursor, _head: cursor,
+        "lost checkpoint",
+        _MIXED | {"restore": 1},
     ),
 }
 

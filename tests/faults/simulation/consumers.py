@@ -5,36 +5,53 @@ from __future__ import annotations
 from functools import partial
 from operator import methodcaller
 from typing import Any, Final
+from zlib import crc32
 
-from journal import Committed, Intent
+from journal import Committed, Intent, Retry
 from journal._core.consumers.progress.failures import FatalError
 from journal._core.log.cursors import read_cursor
-from journal._format.records import OperationRecord
+from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
 from journal._store import Row
-from tests.faults.simulation.audit import SETTLED
+from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events
+from tests.faults.simulation.tenants import ACTIONS, Tenants
+from tests.faults.simulation.waiting import CURSOR, Waiting
 from tests.support.stubs import Boom
 
 CATCH_UP_STEPS_MAX: Final = 5_000
 """Without faults, the consumers reach the end of the log within this many steps."""
+UNBLOCKING_STEPS_MAX: Final = 30_000
+"""The same after an outage, whose retries and probes keep their pace at first."""
+ATTENDANCE_STEPS: Final = 300
+"""How often the operator looks at such a consumer."""
 SLOW_STEPS_MAX: Final = 200
 """A slow effect leaves time to append, read and run another event, and to save the cursor."""
 LATE_STREAMS: Final = (*STREAMS, "refunds", "parcels")
 LATE_EVENTS_MAX: Final = 12
 """Bounds the events that arrive during slow effects, since each of them can have a slow effect too."""
+RETRIES: Final = (Retry(initial=0.1, maximum=0.5), Retry(attempts=2, initial=0.5, maximum=3))
 READ_ON: Final = "events started by reading on"
 """Such an event was appended after the start of an effect that the same consumer is still running."""
+RESUMED: Final = "blocked events resumed by {}"
+RESUMERS: Final = ("another consumer", "another concurrency", "a single worker", "recover")
+KILLS: Final = "kills of a consumer with blocked groups"
+RESTORES: Final = "restores with blocked groups"
 
 
 class ConsumerSimulation(EffectSimulation):
-    """Processes compete for two cursors. Each cursor is named after the method that advances it."""
+    """Processes compete for two cursors. Each cursor is named after the method that advances it.
+
+    There are three scenarios. In "mixed", direct calls and frequent faults disturb the consumers. In "live", effects
+    are slow and faults are rare, so that a consumer reads on. In "blocked", some `Tenants` fail for a long time.
+    """
 
     name = "consumers"
     has_delays = True
+    has_timers = True
 
     def set_up(self) -> Events:
         self._stream = self.random.choice((None, None, *STREAMS))
@@ -43,22 +60,43 @@ class ConsumerSimulation(EffectSimulation):
         self._was_rebuilt = False
         self._last_calls: dict[tuple[Process, str], Call] = {}
         self._late_events = 0
-        self._is_live = self.setting("live", False, True)
-        """Whether effects are slow and faults are rare, so that a concurrent consumer's round lasts."""
-        if self._is_live:
+        self._last_readers: dict[int, Reader] = {}  # by the position of an event
+        self.waiting = Waiting(self)
+        self.tenants = Tenants(self)
+        self.coverage.update(dict.fromkeys([READ_ON, *map(RESUMED.format, RESUMERS), ACTIONS, KILLS, RESTORES], 0))
+        self._scenario = self.setting("scenario", "mixed", "live", "blocked", "blocked")
+        self._calls_max += 2 * self._processes_max
+        if self._scenario == "blocked":
+            return self._set_up_tenants()
+        if self._scenario == "live":
             self._stream = None
             self._settings = {"steps": 1_500} | self._settings
             self._fault_levels = (0.0, 0.0, 0.0, 0.02)
             self.event_probabilities = (0.005, 0.02)
             self._consume()
             self._append_late_event()
-        self.coverage[READ_ON] = 0
-        self._calls_max += 2 * self._processes_max
         consumers: Events = {self._consume: (8,), self._project: (8,), self._rebuild: (0, 1), self.restore: (0, 1)}
         return super().set_up() | consumers
 
+    def _set_up_tenants(self) -> Events:
+        self._stream = None
+        self._op_ids = []
+        self._settings = {"steps": 4_000, "unstorable-result": 0} | self._settings
+        self._fault_levels = (0.0, 0.0, 0.0, 0.02)
+        self._calls_max += 4
+        self.stall_probability = min(self.stall_probability, 0.02)
+        self.event_probabilities = (0.02, 0.04)
+        self._consume()
+        while len(self.providers) < self.setting("backlog", 1, 8, 20):
+            self.tenants.append()
+        faults: Events = {self._kill: (0, 1, 3), self._shut_down: (0, 1, 3), self._silence: (0, 0, 1)}
+        faults |= {self.interrupt: (0, 0, 1), self.restore: (0, 0, 1), self.confirm: (4,), self._resolve: (0, 1)}
+        return self.tenants.events() | faults | {self._consume: (12,), self._recover_by_name: (0, 1, 4)}
+
     def start_random_call(self) -> None:
-        if self.chance(0.3):  # Otherwise direct calls would leave few effects for the consumer.
+        if self._scenario == "blocked":
+            self.tenants.append()
+        elif self.chance(0.3):  # Otherwise direct calls would leave few effects for the consumer.
             super().start_random_call()
         else:
             self._append_some()
@@ -69,25 +107,31 @@ class ConsumerSimulation(EffectSimulation):
         if len(self.writes) > writes:
             self._check_cursors()
 
-    def _events(self, through: int | None = None) -> list[Row]:
+    def check_record(self, process: Process, row: Row) -> None:
+        entry = row.record
+        if isinstance(entry, StoredEffectEvent) and (entry.phase, entry.consumer) == (INTENT, CURSOR):
+            self.waiting.check_intent(entry)
+
+    def events(self, through: int | None = None) -> list[Row]:
+        """Return the events that the consumers read, up to a position."""
         rows = (row for row in self.audit.through(through) if type(row.record) is OperationRecord)
         return [row for row in rows if self._stream in (None, row.record.stream)]
 
     def _check_cursors(self) -> None:
-        for row in self._events(read_cursor(self.store, "consume")):
-            self._check_settled(row, "saved cursor is past an unsettled effect")
-        for row in self._events(read_cursor(self.store, "project")):
+        self.waiting.check_saved()
+        for row in self.events(read_cursor(self.store, "project")):
             self.check(row.position in self._ever_applied, "saved cursor is past an unapplied event", row.position)
 
-    def _check_order(self, event: Committed) -> None:
-        for row in self._events(event.position - 1):
-            if row.record.stream == event.stream:
-                self._check_settled(row, "event started ahead of an earlier one of its stream")
+    def _kill(self) -> None:
+        process = self.any_process()
+        self.coverage[KILLS] += bool(self.waiting.failed) and process.owner == self.waiting.row.owner
+        process.kill()
 
-    def _check_settled(self, row: Row, violation: str) -> None:
-        for provider in self.providers_of(row.record):
-            has_settled = any(event.record.phase in SETTLED for event in self.audit.events[provider.key])
-            self.check(has_settled, violation, provider.key)
+    def restore(self) -> None:
+        super().restore()
+        self.waiting.timed_out.clear()
+        self.waiting.check_saved()
+        self.coverage[RESTORES] += bool(self.waiting.failed)
 
     def _serve(self, name: str, **options: Any) -> None:
         process = self.any_process()
@@ -105,34 +149,31 @@ class ConsumerSimulation(EffectSimulation):
         self._last_calls[process, name] = self.calls[-1]
 
     def _consume(self) -> None:
-        concurrency = self.random.choice((2, 4) if self._is_live else (1, 1, 4))
-        running: list[tuple[Provider, int]] = []  # Each effect has the head at its start.
+        choices = {"mixed": (1, 1, 4), "live": (2, 4), "blocked": (1, 2, 2, 2, 3, 4)}[self._scenario]
+        reader = Reader(self, "consume", self.random.choice(choices))
+        self._serve("consume", retry=self.random.choice(RETRIES), **reader.options)
 
-        def run(provider: Provider) -> Any:
-            effect = (provider, self.audit.head)
-            running.append(effect)
-            try:
-                proof = provider.run()
-                if self._is_live and provider.run_timeout is None:
-                    self._delay_reply()
-                return proof
-            finally:
-                running.remove(effect)
+    def _recover_by_name(self) -> None:
+        reader = Reader(self, "recover", self.random.choice((1, 1, 3)))
+        self.start("recover", methodcaller("recover", CURSOR, **reader.options), errors=(Boom,))
 
-        def intents(event: Committed) -> list[Intent]:
-            self.may_raise()
-            if not current_call.get().process.is_killed:
-                self._check_order(event)
-                # After its `run_timeout`, an effect can outlast its round.
-                heads = [head for provider, head in running if provider.run_timeout is None]
-                self.coverage[READ_ON] += any(head < event.position for head in heads)
-            return [provider.intent_with(partial(run, provider)) for provider in self.providers_of(event)]
+    def note_turn(self, reader: Reader, position: int) -> None:
+        """Count the blocked events that another call takes over."""
+        previous = self._last_readers.get(position, reader)
+        self._last_readers[position] = reader
+        if previous is reader or not previous.isolates or position not in self.waiting.failed:
+            return
+        if not reader.isolates:
+            resumer = "recover" if reader.method == "recover" else "a single worker"
+        else:
+            resumer = "another consumer" if reader.concurrency == previous.concurrency else "another concurrency"
+        self.coverage[RESUMED.format(resumer)] += 1
 
-        self._serve("consume", intents=intents, start="beginning", on_uncertain="continue", concurrency=concurrency)
-
-    def _delay_reply(self) -> None:
-        """Keep an effect running while two more events arrive."""
-        for _ in range(2):
+    def delay_reply(self) -> None:
+        """Keep an effect running while more events arrive, if the scenario asks for that."""
+        if self._scenario == "blocked" and self.has_faults and self.chance(0.05):
+            pause(self.random.randrange(3 * SLOW_STEPS_MAX))
+        for _ in range(2 if self._scenario == "live" else 0):
             if self.has_faults and not current_call.get().process.is_closing:
                 self._append_late_event()
                 pause(self.random.randrange(SLOW_STEPS_MAX))
@@ -144,7 +185,7 @@ class ConsumerSimulation(EffectSimulation):
         stream = self.random.choice(LATE_STREAMS)
         op_id = f"late-{self._late_events}"
         self.providers[stream, op_id, 0] = Provider(self, (stream, op_id, 0))
-        self._append(stream, [op_id])
+        self.append(stream, [op_id])
 
     def _project(self) -> None:
         previous = 0
@@ -170,7 +211,7 @@ class ConsumerSimulation(EffectSimulation):
         self._view += positions
         self._ever_applied.update(positions)
         self.check(not self._has_lost_events(), "read model continued from a lost checkpoint", self._view)
-        expected = [row.position for row in self._events(positions[-1])]
+        expected = [row.position for row in self.events(positions[-1])]
         self.check(self._view == expected, "read model did not apply each event once", self._view, expected)
 
     def _has_lost_events(self) -> bool:
@@ -186,13 +227,31 @@ class ConsumerSimulation(EffectSimulation):
         # The `save_cursor` of a rebuild may fail, or come too late to explain the checkpoint.
         super()._check_error(call, error, (*expected, FatalError) if self._was_rebuilt else expected)
 
+    def check_survivors(self) -> None:
+        """Check that the consumers finish every blocked event by themselves, once its cause is gone."""
+        self.tenants.repair_all()
+        if self._scenario != "blocked":
+            return
+        for process in self.processes:
+            if process in self.audit.excused:
+                process.kill()
+        end = self.steps + UNBLOCKING_STEPS_MAX
+        while self.waiting.skipped or any(row.position > self.waiting.row.cursor for row in self.events()):
+            self.check(self.steps < end, "blocked event never ran")
+            self.clock_offset += 100  # This ends a grace period.
+            self.confirm()
+            self.tenants.retry_skipped()
+            self._consume()
+            for _ in range(ATTENDANCE_STEPS):
+                self.checked_step()
+
     def recover_and_check(self) -> None:
         super().recover_and_check()
         if self._has_lost_events():
             self._view.clear()
         self._consume()
         self._project()
-        last = max((row.position for row in self._events()), default=0)
+        last = max((row.position for row in self.events()), default=0)
         end = self.steps + CATCH_UP_STEPS_MAX
         while self._slowest_position() < last:
             self.check(self.steps < end, "consumer did not catch up")
@@ -202,3 +261,68 @@ class ConsumerSimulation(EffectSimulation):
 
     def _slowest_position(self) -> int:
         return min(read_cursor(self.store, "consume"), read_cursor(self.store, "project"), max(self._view, default=0))
+
+
+class Reader:
+    """One call of `consume`, or of `recover` with the same name, with its callbacks.
+
+    Attributes:
+        isolates: Whether a failure holds up only its own group.
+    """
+
+    def __init__(self, sim: ConsumerSimulation, method: str, concurrency: int) -> None:
+        self.method = method
+        self.concurrency = concurrency
+        self.isolates = method == "consume" and concurrency > 1
+        self._sim = sim
+        self._running: list[tuple[int, int]] = []  # Each effect has its event's position, and the head at its start.
+        self._unordered: set[int] = set()
+        self._groups = sim.random.choice((None, None, None, 3, 100))  # Without a number, each stream is one.
+        self.options = {
+            "intents": self._intents,
+            "start": "beginning",
+            "on_uncertain": "continue",
+            "concurrency": concurrency,
+            "ordered_by": "stream" if self._groups is None else self._order,
+        }
+
+    def _group_of(self, stream: str) -> object:
+        return stream if self._groups is None else crc32(stream.encode()) % self._groups
+
+    def _order(self, event: Committed) -> object:
+        self._unordered.add(event.position)
+        self._sim.tenants.may_raise("order-raises", event)
+        self._unordered.remove(event.position)
+        return self._group_of(event.stream)
+
+    def _intents(self, event: Committed) -> list[Intent]:
+        sim, process = self._sim, current_call.get().process
+        # An event without a group is asked whether it has any work, and starts none.
+        if not process.is_killed and event.position not in self._unordered:
+            sim.waiting.check_order(event.position)
+            sim.note_turn(self, event.position)
+            sim.coverage[READ_ON] += any(head < event.position for _, head in self._running)
+            if self.isolates:
+                running = [position for position, _ in self._running]
+                sim.waiting.check_bound(event.position, process, self.concurrency, running, self._group_of)
+        sim.may_raise()
+        sim.tenants.may_raise("intents-raises", event)
+        return [each.intent_with(partial(self._run, each, event.position)) for each in sim.providers_of(event)]
+
+    def _run(self, provider: Provider, position: int) -> Any:
+        effect = (position, self._sim.audit.head)
+        is_awaited = provider.run_timeout is None  # After its `run_timeout`, an effect can outlast its turn.
+        if is_awaited:
+            self._running.append(effect)
+        try:
+            proof = provider.run()
+            if is_awaited:
+                self._sim.delay_reply()
+            return proof
+        except Boom:
+            if self.isolates:
+                self._sim.waiting.timed_out.add(current_entry())
+            raise
+        finally:
+            if is_awaited:
+                self._running.remove(effect)

@@ -36,7 +36,7 @@ class EffectSimulation(Simulation):
                 for index in range(self.random.choice((0, 1, 1, 2, 3)) or not self.providers):
                     self.providers[stream, op_id, index] = Provider(self, (stream, op_id, index))
         for stream in STREAMS if self.chance(0.5) else ():
-            self._append(stream, self._op_ids)
+            self.append(stream, self._op_ids)
         return {
             self.interrupt: (0, 2, 20),
             self._clear: (0, 0, 2),
@@ -55,14 +55,15 @@ class EffectSimulation(Simulation):
             op_id = self.random.choice(self._op_ids)
             self._start_append(methodcaller("append_across", [(stream, op_id, {"id": op_id}) for stream in STREAMS]))
             return
-        self._append(
+        self.append(
             self.random.choice(STREAMS),
             self.random.choices(self._op_ids, k=self.random.choice((1, 1, 3))),
             actor="other" if self.chance(0.05) else "",
             expected=self.random.randint(0, 6) if self.chance(0.1) else None,
         )
 
-    def _append(self, stream: str, op_ids: list[str], **options: Any) -> None:
+    def append(self, stream: str, op_ids: list[str], **options: Any) -> None:
+        """Start a call that appends some events."""
         self._start_append(methodcaller("append_all", stream, [(op_id, {"id": op_id}) for op_id in op_ids], **options))
 
     def _start_append(self, append: methodcaller) -> None:

@@ -1,5 +1,6 @@
 """The invariants hold in the simulation, and seeded bugs violate them."""
 
+from collections import Counter
 from typing import Any, Final
 
 import pytest
@@ -11,7 +12,7 @@ from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.composition.equivalences import check
 from tests.faults.simulation.composition.source import Action, Application, Callee, Event, Handler, Limit, Order
-from tests.faults.simulation.consumers import READ_ON, ConsumerSimulation
+from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.scheduler import ViolationError
@@ -23,26 +24,29 @@ WORKLOADS: Final = {
     ConsumerSimulation: CONSUMER_BUGS,
     JobSimulation: JOB_BUGS,
 }
-SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60, ConsumerSimulation: 40, JobSimulation: 120}
+SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60, JobSimulation: 120}
+CONSUMER_SEEDS_MIN: Final = 30
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
 APPLICATIONS: Final = 140
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("workload", SEEDS)
 def test_invariants_hold(workload: type[Simulation], block: int) -> None:
     for seed in range(block, SEEDS[workload], BLOCKS):
         workload(seed).run()
 
 
-def test_sample_of_consumers_includes_reading_on() -> None:
-    for seed in range(SEEDS[ConsumerSimulation]):
+def test_invariants_of_consumers_hold_in_every_counted_situation() -> None:
+    coverage: Counter[str] = Counter()
+    for seed in range(10 * CONSUMER_SEEDS_MIN):
         simulation = ConsumerSimulation(seed)
         simulation.run()
-        if simulation.coverage[READ_ON]:
+        coverage.update(simulation.coverage)
+        if seed >= CONSUMER_SEEDS_MIN and all(coverage.values()):
             return
-    pytest.fail("no consumer has read on")
+    pytest.fail(f"a situation never occurred: {coverage}")
 
 
 @pytest.mark.slow(nightly=True)

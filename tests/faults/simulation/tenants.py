@@ -1,0 +1,124 @@
+"""Streams whose providers are down for a long time while the others work, and the operator who attends to them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from journal import Accepted, Committed, NotPerformed
+from journal._format.records import ACCEPTED
+from journal.admin import Admin
+from journal.errors import EffectConflictError, EffectInFlightError
+from tests.faults.simulation.providers import Provider
+from tests.faults.simulation.simulation import Events
+from tests.faults.simulation.waiting import CURSOR
+from tests.support.stubs import Boom
+
+if TYPE_CHECKING:
+    from tests.faults.simulation.consumers import ConsumerSimulation
+
+TENANTS: Final = tuple(f"tenant-{number}" for number in range(12))
+EVENTS_MAX: Final = 40
+OUTAGES: Final = (
+    *2 * [("reply-lost", "lookup-fails"), ("request-lost", "lookup-fails")],
+    ("request-rejected",),
+    ("throttled",),
+    ("intents-raises",),
+    ("order-raises",),
+)
+"""The faults that an outage causes for every event of one stream. The first kinds leave an event in doubt."""
+SIGNED: Final[dict[str, Any]] = {"actor": "ada", "reason": "checked"}
+ACTIONS: Final = "actions of an operator"
+
+
+class Tenants:
+    """Adds its events to a simulation."""
+
+    def __init__(self, sim: ConsumerSimulation) -> None:
+        self._sim = sim
+        self._outages: dict[str, list[str]] = {tenant: [] for tenant in TENANTS}
+        self._appended = 0
+        for _ in range(sim.setting("outages", 1, 4, 8)):
+            self._break()
+
+    def events(self) -> Events:
+        """Return the things that can happen, with their weights."""
+        return {self._break: (1, 3), self._repair: (0, 1, 3), self._operate: (0, 4, 12)}
+
+    def may_raise(self, fault: str, event: Committed) -> None:
+        """Raise if an event's stream has an outage with this fault."""
+        if fault in self._outages.get(event.stream, ()):
+            raise Boom(fault)
+
+    def append(self) -> None:
+        """Append one or a few events to a stream. Some have no effect."""
+        sim = self._sim
+        tenant = sim.random.choice(TENANTS)
+        op_ids = []
+        for _ in range(min(sim.random.choice((1, 1, 2)), EVENTS_MAX - self._appended)):
+            self._appended += 1
+            op_ids.append(f"event-{self._appended}")
+            for index in range(sim.random.choice((0, 1, 1, 1, 1, 2))):
+                provider = sim.providers[tenant, op_ids[-1], index] = Provider(sim, (tenant, op_ids[-1], index))
+                provider.outage = self._outages[tenant]
+        if op_ids:
+            sim.append(tenant, op_ids)
+
+    def repair_all(self) -> None:
+        """End every outage."""
+        for outage in self._outages.values():
+            outage.clear()
+
+    def retry_skipped(self) -> None:
+        """Ask for a retry of each skipped event that has none queued."""
+        for position, action in self._sim.waiting.skipped.items():
+            if action != "retry":
+                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, skipped=position))
+
+    def _break(self) -> None:
+        tenant = self._sim.random.choice(TENANTS)
+        self._outages[tenant][:] = self._sim.random.choice(OUTAGES)
+        self._sim.log(f"{tenant} has the outage {self._outages[tenant]}")
+
+    def _repair(self) -> None:
+        tenant = self._sim.random.choice([each for each in TENANTS if self._outages[each]] or TENANTS)
+        self._outages[tenant].clear()
+        self._sim.log(f"{tenant} works")
+
+    def _operate(self) -> None:
+        """Act on an event that has failed or was skipped, or sometimes on any."""
+        sim = self._sim
+        listed = [*sim.waiting.failed, *sim.waiting.skipped]
+        events = [event for event in sim.events() if event.position in listed or sim.chance(0.05)]
+        if not events:
+            return
+        event = sim.random.choice(events)
+        position = event.position
+        match sim.random.choice(("skip", "retry", "retry", "answer", "answer", "end the delays")):
+            case "skip":
+                self._act(f"skip {position}", partial(Admin.skip_event, name=CURSOR, position=position, force=True))
+            case "retry":
+                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, skipped=position))
+            case "answer":
+                for provider in sim.providers_of(event.record):
+                    self._answer(provider)
+            case name:
+                self._act(name, partial(Admin.retry_consumer, name=CURSOR))
+
+    def _answer(self, provider: Provider) -> None:
+        """Record what the provider has, unless the effect is new or accepted."""
+        records = self._sim.audit.events[provider.key]
+        if not records or records[-1].record.phase is ACCEPTED:
+            return
+        outcome = Accepted(provider.proof) if provider.deliveries else NotPerformed("checked")
+        resend = not provider.deliveries and self._sim.chance(0.5)
+        options: dict[str, Any] = {"outcome": outcome, "resend": resend, "expected_position": records[-1].position}
+        self._act(f"answer {provider.key}", partial(Admin.resolve, key=provider.key, **options))
+
+    def _act(self, name: str, action: Callable[..., object]) -> None:
+        def count(result: object) -> None:
+            self._sim.coverage[ACTIONS] += result is not False
+
+        rejections = (ValueError, EffectConflictError, EffectInFlightError)
+        self._sim.start(name, lambda j: action(Admin(j), **SIGNED), count, rejections, is_sync=True)

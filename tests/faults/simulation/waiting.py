@@ -1,0 +1,147 @@
+"""The invariants of a saved cursor behind which some streams wait. They compare its stored rows with the audit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING, Final
+
+from journal._codec.keys import decode_key
+from journal._core.consumers.progress import deferred
+from journal._core.consumers.repairs.cursor_actions import read_actions
+from journal._core.log.cursors import read_row
+from journal._format.records import INTENT, CursorRow, FailedRow, OperationRecord, StoredEffectEvent
+from journal._format.tables import DEFERRED_EVENTS
+from journal._store import Row
+from tests.faults.simulation.audit import SETTLED, is_open
+
+if TYPE_CHECKING:
+    from tests.faults.simulation.consumers import ConsumerSimulation
+    from tests.faults.simulation.processes import Process
+
+CURSOR: Final = "consume"
+BLOCKED: Final = "events that blocked their group"
+DEFERRED: Final = "events that waited behind those"
+RAN_PAST: Final = "effects started past a blocked event"
+AT_BOUND: Final = "times that the bound was reached"
+PROBING: Final = "times that probing began"
+RESENT: Final = "effects started for a skipped event"
+COUNTS: Final = (BLOCKED, DEFERRED, RAN_PAST, AT_BOUND, PROBING, RESENT)
+
+
+class Waiting:
+    """What the journal stores about the consumer, as of the last call of `check_saved`.
+
+    Attributes:
+        failed: The row of each failed event that the consumer has not passed, or whose retry is queued.
+        skipped: The last action on each event that only a retry may run.
+        timed_out: The intents of the consumers with several workers whose `run` has ended without an answer.
+    """
+
+    def __init__(self, sim: ConsumerSimulation) -> None:
+        self.row = CursorRow(0, None, 0)
+        self.failed: dict[int, FailedRow] = {}
+        self.skipped: dict[int, str] = {}
+        self.timed_out: set[StoredEffectEvent] = set()
+        self._sim = sim
+        self._seen_waiting: set[int] = set()
+        sim.coverage.update(dict.fromkeys(COUNTS, 0))
+
+    def check_saved(self) -> None:
+        """Check that the cursor and `read_through` have passed no event that still has to run."""
+        sim, old_row, old_failed = self._sim, self.row, self.failed
+        self.row = read_row(sim.store, CURSOR) or CursorRow(0, None, 0)
+        self.skipped = self._read_skipped()
+        waiting = set(deferred.read_positions(sim.store, DEFERRED_EVENTS, CURSOR))
+        for event in sim.events(self.row.cursor):
+            sim.check(self._is_done(event), "saved cursor is past an unsettled effect", event.position)
+        for event in sim.events(self.row.read_through or 0):
+            is_kept = event.position in waiting or self._is_done(event)
+            sim.check(is_kept, "unsettled event before read_through has no row", event.position)
+
+        stored = deferred.read_failures(sim.store, CURSOR, self.row)
+        self.failed = {position: row for position, row in stored if self._has_to_run(position)}
+        for position, row in self.failed.items():
+            if position not in old_failed or row.failure.count > old_failed[position].failure.count:
+                self._check_doubt(row)
+        self._count(old_row, waiting)
+
+    def check_intent(self, intent: StoredEffectEvent) -> None:
+        """Check an intent that was just committed in the cursor's name."""
+        sim, position = self._sim, intent.event_position
+        skipped = self._read_skipped()
+        sim.check(skipped.get(position, "retry") == "retry", "skipped event was started", position)
+        self.check_order(position)
+        row = read_row(sim.store, CURSOR)
+        if row is not None and row.read_through is not None:
+            for event in self._earlier_in_stream(position):
+                holds_group = skipped.get(event.position) in ("retry", "failed") and not self._has_settled(event)
+                sim.check(not holds_group, "event started ahead of a retry in its stream", position, event.position)
+        sim.coverage[RAN_PAST] += min(self.failed, default=position) < position
+        sim.coverage[RESENT] += position in skipped
+
+    def check_order(self, position: int) -> None:
+        """Check that each earlier event of an event's stream has settled or was skipped."""
+        skipped = self._read_skipped()
+        for event in self._earlier_in_stream(position):
+            is_done = event.position in skipped or self._has_settled(event)
+            self._sim.check(is_done, "event started ahead of an earlier one of its stream", position, event.position)
+
+    def check_bound(
+        self, position: int, process: Process, concurrency: int, running: Collection[int], key: Callable[[str], object]
+    ) -> None:
+        """Check the start of an event by a consumer with several workers, which is `running` some other events.
+
+        Unless the event has failed before, or one in doubt is waiting for it, at most twice `concurrency` events may be
+        in doubt if it and all the running ones end that way. `key` returns the group of a stream.
+        """
+        sim = self._sim
+        if self.row.owner != process.owner or deferred.read_failure(sim.store, CURSOR, self.row, position):
+            return
+        in_doubt = [sim.audit.at(each) for each, row in self.failed.items() if row.is_in_doubt]
+        if key(sim.audit.at(position).record.stream) in [key(event.record.stream) for event in in_doubt]:
+            return
+        doubts = {event.position for event in in_doubt if not self._has_settled(event)}
+        sim.check(len({*doubts, *running, position}) <= 2 * concurrency, "event started beyond the bound", position)
+
+    def _check_doubt(self, row: FailedRow) -> None:
+        """Check that a new failure counts for the bound if its effect may have happened."""
+        sim = self._sim
+        if row.failure.key is None:
+            return
+        key = decode_key(row.failure.key)
+        history = sim.audit.history(key)
+        intents = [entry for entry in history if entry.phase is INTENT]
+        is_unanswered = bool(intents) and intents[-1] in self.timed_out and is_open(history)
+        is_unsafe = is_unanswered and history[-1].phase not in SETTLED and sim.providers[key].idempotent != "forever"
+        if is_unsafe or row.failure.reason in ("unresolved", "uncertain", "restored"):
+            sim.check(row.is_in_doubt, "failure does not count for the bound", key)
+
+    def _count(self, old: CursorRow, waiting: set[int]) -> None:
+        coverage, counts = self._sim.coverage, self.row.waiting
+        for position in waiting - self._seen_waiting if self.failed else ():
+            coverage[BLOCKED if position in self.failed else DEFERRED] += 1
+            self._seen_waiting.add(position)
+        if counts is not None:
+            coverage[AT_BOUND] += counts.is_at_bound and not (old.waiting and old.waiting.is_at_bound)
+            coverage[PROBING] += counts.is_probing and not (old.waiting and old.waiting.is_probing)
+
+    def _read_skipped(self) -> dict[int, str]:
+        last = {each.position: each.action for each in read_actions(self._sim.store, CURSOR) if each.stream}
+        return {position: action for position, action in last.items() if position and action != "ran"}
+
+    def _has_to_run(self, position: int) -> bool:
+        if position in self.skipped:
+            return self.skipped[position] == "retry"
+        return not deferred.has_passed(self._sim.store, CURSOR, self.row, position)
+
+    def _earlier_in_stream(self, position: int) -> list[Row[OperationRecord]]:
+        stream = self._sim.audit.at(position).record.stream
+        return [event for event in self._sim.events(position - 1) if event.record.stream == stream]
+
+    def _is_done(self, event: Row[OperationRecord]) -> bool:
+        return event.position in self.skipped or self._has_settled(event)
+
+    def _has_settled(self, event: Row[OperationRecord]) -> bool:
+        """Return whether each effect of an event has ever settled. An operator may have changed one since."""
+        histories = (self._sim.audit.events[provider.key] for provider in self._sim.providers_of(event.record))
+        return all(any(row.record.phase in SETTLED for row in history) for history in histories)
