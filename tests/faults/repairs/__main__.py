@@ -5,29 +5,42 @@ import contextlib
 import sys
 import traceback
 from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from tests.faults.refusals.__main__ import new_location
-from tests.faults.repairs.histories import run_history
+from tests.faults.repairs.histories import SITUATIONS, run_history
 from tests.support.postgres import with_schema
 from tests.support.processes import ForkServer
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.repairs", description=__doc__)
+    add_arguments(parser)
+    options = parser.parse_args()
+    with ForkServer() as processes:
+        return run_campaign(options, partial(run_history, processes=processes), SITUATIONS)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("store", choices=["lmdb", "postgres"])
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--count", type=int, default=500, help="the number of histories")
-    options = parser.parse_args()
 
-    counts: Counter[str] = Counter()
+
+def run_campaign(
+    options: argparse.Namespace, run: Callable[[int, str], Counter[str]], situations: Iterable[str]
+) -> int:
+    """Call `run` with each seed and a new location, print the counts, and return the exit code."""
+    counts = Counter(dict.fromkeys(situations, 0))
     failed = []
-    with ForkServer() as processes, contextlib.ExitStack() as servers:
+    with contextlib.ExitStack() as servers:
         url = new_location("postgres", servers) if options.store == "postgres" else None
         for seed in range(options.first, options.first + options.count):
             with contextlib.ExitStack() as files:
                 location = with_schema(url, f"history_{seed}") if url else new_location("lmdb", files)
                 try:
-                    counts += run_history(seed, location, processes)
+                    counts.update(run(seed, location))
                 except Exception:
                     traceback.print_exc()
                     failed.append(seed)

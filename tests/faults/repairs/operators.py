@@ -8,17 +8,18 @@ from journal import Accepted, Journal, NotPerformed
 from journal.admin import Admin, CursorStatus
 from journal.errors import EffectConflictError, EffectInFlightError, InvalidCompactionError
 from journal.values import EffectRecord
-from tests.faults.repairs.model import Event, Model
-from tests.faults.repairs.service import CONSUMER
+from tests.faults.repairs.model import Event, Kind, Model
+from tests.faults.repairs.service import CONSUMER, intents
 
 SIGNED: dict[str, Any] = {"actor": "ada", "reason": "checked"}
 REJECTIONS = (ValueError, EffectConflictError, EffectInFlightError, InvalidCompactionError)
 """The errors for an action that is not allowed. The model assumes that such an action has changed nothing."""
 MISTAKE_SHARE = 0.25
+ACTIONS = (*2 * ("skip", "answer", "retry"), "resend_all", "dismiss", "compact", "erase")
 
 
 class Operator:
-    """Records each action that the journal accepts in the model."""
+    """Records each action that the journal accepts in the model. It uses only what version 1.0.0rc5 has too."""
 
     def __init__(self, j: Journal, model: Model, random: Random) -> None:
         self._journal = j
@@ -26,10 +27,20 @@ class Operator:
         self._model = model
         self._random = random
 
-    def act(self) -> None:
-        actions = [self._skip, self._answer, self._answer, self._resend_all, self._retry, self._dismiss, self._compact]
+    def create_cursor(self) -> None:
+        self._journal.recover(CONSUMER, intents=intents, start="beginning")
+
+    def append(self, stream: str, kinds: list[Kind]) -> int:
+        name = f"{stream}{len(self._model.events)}"
+        position = self._journal.append(stream, [kind.value for kind in kinds], op_id=name).position
+        self._model.events[position] = Event(name, stream, position, kinds)
+        self._model.trace.append(f"append {name} at {position}: {', '.join(kinds)}")
+        return position
+
+    def act(self, action: str | None = None) -> None:
+        """Try one of the `ACTIONS`, by default a random one."""
         with contextlib.suppress(*REJECTIONS):
-            self._random.choice(actions)()
+            getattr(self, f"_{action or self._random.choice(ACTIONS)}")()
 
     def repair_everything(self) -> bool:
         """Answer and retry what the journal lists, without help from the model. Return whether work was left."""
@@ -41,15 +52,16 @@ class Operator:
             self._retry_event(self._model.events[position])
         return bool(cursor.skipped) or cursor.position is not None
 
-    def queued(self) -> list[int | None]:
-        """Return the positions of the queued retries, and trace those that wait for a failed one."""
-        retries = [action for action in self._cursor().skipped if action.action == "retry"]
-        self._model.trace += [f"waiting-retry {action.op_id}" for action in retries if action.waits_for]
-        return [action.position for action in retries]
+    def listed_actions(self) -> dict[int, str]:
+        """Return the last action on each skipped event, and trace the retries that wait for a failed one."""
+        skipped = self._cursor().skipped
+        self._model.trace += [f"waiting-retry {action.op_id}" for action in skipped if action.waits_for]
+        return {action.position: action.action for action in skipped if action.position}
 
     def _skip(self) -> None:
         position = self._cursor().position
-        event = self._choose([position] if position else [])
+        blocking = [event.position for event in self._model.events.values() if event.is_blocking]
+        event = self._choose([position, *blocking] if position else blocking)
         self._admin.skip_event(CONSUMER, event.position, force=self._random.random() < 0.7, **SIGNED)
         event.set_aside()
         event.is_dismissed = False
@@ -66,6 +78,7 @@ class Operator:
         resend = resend and not has_happened
         self._admin.resolve(record.key, outcome, resend=resend, expected_position=record.position, **SIGNED)
         event.is_refused = False
+        event.note_action()
         if resend and not event.is_dismissed:
             event.revive()
         self._model.trace.append(f"{'resend' if resend else 'answer'} {event.name}.{step} {has_happened=}")
@@ -77,6 +90,7 @@ class Operator:
         applied = self._admin.resolve_all(None, positions, NotPerformed("funded"), failed=True, resend=True, **SIGNED)
         for record in records:
             event, step = self._effect_of(record)
+            event.note_action()
             if not applied.skipped:
                 event.is_refused = False
             self._model.trace.append(f"resend-all {event.name}.{step}")
@@ -108,6 +122,18 @@ class Operator:
             if event.is_refused and event.position not in listed:
                 event.is_excused = True
         self._model.trace.append(f"compact {last.name}")
+
+    def _erase(self) -> None:
+        events = self._model.events.values()
+        busy = {event.stream for event in events if not event.is_complete}
+        last = self._choose([event.position for event in events if event.stream not in busy][-2:])
+        self._admin.erase_stream(last.stream, **SIGNED)
+        for event in events:
+            if event.stream == last.stream:
+                event.is_erased = True
+                event.is_queued = False
+                event.is_blocking = False
+        self._model.trace.append(f"erase {last.stream}")
 
     def _choose(self, positions: list[int]) -> Event:
         """Return the event at one of these positions, or sometimes any event."""
