@@ -51,6 +51,7 @@ OPTIONAL_REQUIREMENTS = {
     "compiler",
     "django 6",
     "eager tasks",
+    "git history",
     "logrotate",
     "network file system",
     "pid namespaces",

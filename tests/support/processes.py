@@ -170,7 +170,13 @@ class Processes:
 
 
 class ForkServer:
-    """A context manager that runs the fork server and returns a client for it."""
+    """A context manager that runs the fork server and returns a client for it.
+
+    If there is a `directory`, the server runs there, and so imports the packages that it has.
+    """
+
+    def __init__(self, directory: pathlib.Path | None = None) -> None:
+        self._directory = directory
 
     def __enter__(self) -> Processes:
         package = __package__ or ""
@@ -185,6 +191,7 @@ class ForkServer:
                 str(listener.fileno()),
                 str(self._client.fileno()),
             ],
+            cwd=self._directory,
             stdin=subprocess.PIPE,  # The server exits when this pipe closes.
             pass_fds=[listener.fileno(), self._client.fileno()],
         )

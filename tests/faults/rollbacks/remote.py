@@ -1,0 +1,50 @@
+"""An operator in another process, which may have another version of the library."""
+
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import journal
+from tests.faults.repairs.model import Model
+from tests.faults.repairs.operators import Operator
+from tests.faults.repairs.service import Clock
+from tests.support.processes import Processes, receive_from_parent, send_to_parent
+from tests.support.stubs import RecordingLogger
+
+
+class RemoteOperator:
+    """Has the methods of `Operator`. Each call sends the model's events to the process, and takes its changes back."""
+
+    def __init__(self, processes: Processes, location: str, clock: Clock, model: Model, random: Random) -> None:
+        self._process = processes.start(attend, location, random.getrandbits(32))
+        self._clock = clock
+        self._model = model
+
+    def __getattr__(self, method: str) -> Any:
+        def call(*arguments: object) -> object:
+            self._process.send((method, arguments, self._model.events, self._clock.ahead_seconds))
+            reply: Any = self._process.receive()
+            result, self._model.events, trace = reply
+            self._model.trace += trace
+            return result
+
+        return call
+
+
+def attend(location: str, seed: int) -> None:
+    clock, random = Clock(), Random(seed)
+    with journal.open(location, clock=clock, logger=RecordingLogger()) as j:
+        while True:
+            message: Any = receive_from_parent()
+            model = Model()
+            method, arguments, model.events, clock.ahead_seconds = message
+            result = getattr(Operator(j, model, random), method)(*arguments)
+            send_to_parent((result, model.events, model.trace))
+
+
+def create_journal(location: str) -> None:
+    journal.open(location).close()
+
+
+def find_library() -> Path:
+    return Path(journal.__file__).parent
