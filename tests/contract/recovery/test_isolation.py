@@ -73,8 +73,8 @@ def test_each_kind_of_stop_holds_up_only_its_stream(payroll: Payroll, reason: st
         payroll.options["request"] = "this wage"
     payroll.add("ann 1", "ann 2")
 
-    with payroll.consumer(intents=intents, on_unresolved=on_unresolved, retry=QUICK):
-        wait_until(lambda: reason in [fields.get("reason") for fields in payroll.failures("ann 1")])
+    with payroll.consumer(intents=intents, on_unresolved=on_unresolved):
+        assert payroll.wait_for_failure("ann 1").get("reason") == reason
         payroll.add("bob 1", "ann 3", "bob 2")
         payroll.wait_for("bob 2")
 
