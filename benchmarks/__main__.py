@@ -26,6 +26,8 @@ SUITES = {
     "jobs": "app.jobs.suite",
     "order": "order",
     "tail": "tail",
+    "tenants": "tenants",
+    "blocked": "blocked.suite",
     "recover": "recover.suite",
     "forget": "forget",
     "mirror": "mirror",
@@ -38,7 +40,7 @@ SUITES = {
 }
 """The module of each suite."""
 DEFAULT_SUITE = "local"
-SIMPLE_SUITES = {DEFAULT_SUITE, "kill", "reactions", "tail"}
+SIMPLE_SUITES = {DEFAULT_SUITE, "kill", "reactions", "tail", "tenants"}
 """These need only the library's own dependencies, and ignore `--rounds`."""
 CHECKOUT = Path(__file__).resolve().parents[1]
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
@@ -90,7 +92,7 @@ def _import_suite(suite: str) -> ModuleType:
     try:
         return importlib.import_module(f"benchmarks.{SUITES[suite]}")
     except ModuleNotFoundError as error:
-        requirements = "." if suite in SIMPLE_SUITES else "'.[test]' psutil psycopg-pool"
+        requirements = "." if suite in SIMPLE_SUITES else "'.[test,ui,http,prometheus]' psutil psycopg-pool"
         sys.exit(f"The suite `{suite}` needs {error.name}, which is not installed; run `pip install {requirements}`.")
 
 
@@ -109,7 +111,7 @@ def main() -> None:
         type=float,
         action="append",
         metavar="MS",
-        help="milliseconds to add to each round trip to PostgreSQL in `events`, `jobs` and `recover`, "
+        help="milliseconds to add to each round trip to PostgreSQL in `events`, `jobs`, `recover` and `blocked`, "
         "or to its standby in `standby`; can be repeated (default: 0 and 2)",
     )
     # On many systems, /tmp is in memory.

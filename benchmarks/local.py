@@ -1,7 +1,8 @@
 """The default suite: effects, `recover` and appends on local files. It needs only the library's own dependencies.
 
-It must end within two minutes on two slow cores. Its fixed times add up to 90 seconds: 49 for the slow effects, 7 for
-the ordered backlog, 10 for the sustained loads, 20 for the instant workloads and 4 for the mirror.
+It must end within three minutes on two slow cores. Its fixed times add up to 140 seconds: 50 for the failing tenants,
+49 for the slow effects, 7 for the ordered backlog, 10 for the sustained loads, 20 for the instant workloads and 4 for
+the mirror.
 """
 
 import os
@@ -13,7 +14,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks import instant, measure, mirror, sustained, tail
+from benchmarks import instant, measure, mirror, sustained, tail, tenants
 from benchmarks.events import workloads
 from benchmarks.events.workloads import BATCH_EVENTS, THREADS, Round
 from benchmarks.instant import EQUAL_PEER, JOURNAL, LOGGING, PEER, Workload, in_store
@@ -28,6 +29,8 @@ def run(options: measure.Options) -> None:
     """Measure the parts that match `--only`, and print the tables."""
     peer_version = measure.installed_version(PEER)
     has_peer = peer_version is not None
+    if options.selects("tenants"):
+        tenants.print_tables(options, has_peer=has_peer)
     tail.print_first_round(options, has_peer=has_peer)
     if options.selects("ordered"):
         measure.progress("An ordered backlog")

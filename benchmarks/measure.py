@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 from typing import Any, TypeVar
 
 K = TypeVar("K")
@@ -96,6 +96,11 @@ def throughput(pool: ThreadPoolExecutor, call: Callable[[str], object], callers:
 def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> list[float]:
     """Divide two series round by round."""
     return [a / b for a, b in zip(numerators, denominators, strict=True)]
+
+
+def percentile(values: Sequence[float], percent: int) -> float:
+    """Return the value that a percentage of at least two values do not exceed."""
+    return quantiles(values, n=100, method="inclusive")[percent - 1]
 
 
 def flush_time(directory: Path) -> str:

@@ -10,13 +10,13 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import median
 
 import journal
 from benchmarks import measure
 from benchmarks.events.stores import intents
 from benchmarks.events.workloads import TIMEOUT_SECONDS
-from benchmarks.measure import two_digits
+from benchmarks.measure import percentile, two_digits
 from benchmarks.sustained import EFFECT_SECONDS, WORKERS, Event, Send
 
 Append = Callable[[Event], object]
@@ -81,7 +81,7 @@ def run(options: measure.Options) -> None:
     _print_delays(options, results)
     if "None" in results:
         print("\nThe thread pool stores nothing.")
-        _print_targets(results["None"])
+    _print_targets(results)
 
 
 def print_first_round(options: measure.Options, *, has_peer: bool) -> None:
@@ -113,7 +113,7 @@ def _print_delays(options: measure.Options, results: Results) -> None:
     rows = []
     for failures, delays in results.items():
         for name, delays_ms in delays.items():
-            figures = [median(delays_ms), _percentile(delays_ms, 90), _percentile(delays_ms, 99), max(delays_ms)]
+            figures = [median(delays_ms), percentile(delays_ms, 90), percentile(delays_ms, 99), max(delays_ms)]
             rows.append([name, failures, *map(two_digits, figures)])
     measure.print_aligned(
         f"A few slow effects: {EVENTS_PER_SECOND} events per second for {WORKERS} workers or followers."
@@ -128,19 +128,17 @@ def _print_delays(options: measure.Options, results: Results) -> None:
     )
 
 
-def _print_targets(delays_ms: Mapping[str, Sequence[float]]) -> None:
-    median_ms = median(delays_ms[JOURNAL])
-    target = measure.verdict(f"Under {MEDIAN_MS_MAX}", is_met=median_ms < MEDIAN_MS_MAX)
-    rows = [["Median delay, ms", two_digits(median_ms), target]]
-    if FOLLOWERS in delays_ms:
-        ratio = _percentile(delays_ms[JOURNAL], 99) / _percentile(delays_ms[FOLLOWERS], 99)
-        target = measure.verdict(f"Under {PERCENTILE_RATIO_MAX}", is_met=ratio < PERCENTILE_RATIO_MAX)
-        rows.append([f"99th percentile, as a share of {FOLLOWERS}'s", two_digits(ratio), target])
-    measure.print_aligned("The journal's targets, without failures.", ["Measure", "Result", "Target"], rows)
-
-
-def _percentile(values: Sequence[float], percent: int) -> float:
-    return quantiles(values, n=100, method="inclusive")[percent - 1]
+def _print_targets(results: Results) -> None:
+    rows = []
+    for failures, delays_ms in results.items():
+        median_ms = median(delays_ms[JOURNAL])
+        target = measure.verdict(f"Under {MEDIAN_MS_MAX}", is_met=median_ms < MEDIAN_MS_MAX)
+        rows.append(["Median delay, ms", failures, two_digits(median_ms), target])
+        if FOLLOWERS in delays_ms:
+            ratio = percentile(delays_ms[JOURNAL], 99) / percentile(delays_ms[FOLLOWERS], 99)
+            target = measure.verdict(f"Under {PERCENTILE_RATIO_MAX}", is_met=ratio < PERCENTILE_RATIO_MAX)
+            rows.append([f"99th percentile, as a share of {FOLLOWERS}'s", failures, two_digits(ratio), target])
+    measure.print_aligned("The journal's targets.", ["Measure", "Failures", "Result", "Target"], rows)
 
 
 def _schedule(seed: int, count: int, slow_seconds: float, *, has_failures: bool) -> list[Event]:

@@ -225,7 +225,7 @@ def followers_with_backlog(
         closing(_Counters(settings(str(directory)))) as app,
         _followers(follower_class, directory, app, send, count) as followers,
     ):
-        app.save(*_in_order_streams(events))
+        app.save(*_in_order_streams(events, Counter()))
         yield send_all
 
 
@@ -233,16 +233,17 @@ def followers_with_backlog(
 def live_followers(
     directory: Path, send: Callable[[Any], object], count: int
 ) -> Iterator[Callable[[dict[str, Any]], None]]:
-    """Yield a function that stores the first event of an order, and queues it for the follower of that stream.
+    """Yield a function that stores an event of an order, and queues it for the follower of that stream.
 
     As in the library's NewMultiThreadedRunner, the followers get the events in memory, and do not read the log.
     """
     lock = threading.Lock()
+    versions: Counter[UUID] = Counter()
     sends: list[Future[None]] = []
 
     def append(event: dict[str, Any]) -> None:
         with lock:  # A follower must get its events in the order of the log.
-            (recording,) = app.save(*_in_order_streams([event]))
+            (recording,) = app.save(*_in_order_streams([event], versions))
             number = _order(recording.notification) % count
             sends.append(threads[number].submit(_send_share, followers[number], [recording.notification]))
 
@@ -279,8 +280,7 @@ def _order(notification: Notification) -> int:
     return UUID(str(notification.originator_id)).int
 
 
-def _in_order_streams(events: Sequence[dict[str, Any]]) -> Iterator[domain.DomainEvent]:
-    versions: Counter[UUID] = Counter()
+def _in_order_streams(events: Sequence[dict[str, Any]], versions: Counter[UUID]) -> Iterator[domain.DomainEvent]:
     now = datetime.now(UTC)
     for event in events:
         stream_id = UUID(int=event["order"])

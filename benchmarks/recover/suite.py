@@ -1,4 +1,4 @@
-"""The rates of `recover` and the CPU time of a live consumer against `--baseline`, on both stores."""
+"""The rates of backlogs and the costs of a live event against `--baseline`, on both stores."""
 
 import secrets
 from collections.abc import Callable
@@ -15,10 +15,10 @@ from tests.support.postgres import with_schema
 
 SAMPLES_PER_ROUND = 2
 QUICK_EVENTS = 2
-CPU_RATIO_MAX = 1.5
+CPU_RATIO_MAX = 1.25
 RATE_RATIOS_MIN = {
-    "LMDB": {"ordered": 0.9, "instant": 0.5, "settled": 0.5},
-    "PostgreSQL": {"ordered": 0.9},
+    "LMDB": {"ordered": 0.9, "consume": 0.9, "instant": 0.5, "settled": 0.5},
+    "PostgreSQL": {"ordered": 0.9, "consume": 0.9},
 }
 
 
@@ -38,8 +38,10 @@ WORKLOADS = {
     f"Instant effects, {WORKERS} workers": Workload("instant", 200, WORKERS),
     "Settled events, one worker": Workload("settled", 500, 1),
     f"Settled events, {WORKERS} workers": Workload("settled", 500, WORKERS),
+    f"A consumer, effects of 20 ms, {WORKERS} workers": Workload("consume", 960, WORKERS, EFFECT_SECONDS),
     "An instant effect": Workload("live", 20, WORKERS),
     "An effect of 20 ms": Workload("live", 20, WORKERS, EFFECT_SECONDS),
+    "One event at a time": Workload("commits", 20, WORKERS, EFFECT_SECONDS),
 }
 
 
@@ -62,19 +64,22 @@ def _selected(options: measure.Options, store: str) -> dict[str, Workload]:
 
 
 def _compare(options: measure.Options, checkout: Path, store: str, locate: Callable[[str], str]) -> None:
-    rate_rows, cpu_rows = [], []
+    rate_rows, cpu_rows, commit_rows = [], [], []
     with baseline.started(checkout.resolve(), sampler) as old, baseline.started(baseline.CHECKOUT, sampler) as new:
         for label, workload in _selected(options, store).items():
             measure.progress(f"{store}: {label}")
             before_us, after_us = _microseconds(options, workload, [old, new], locate)
             if workload.part == "live":
                 cpu_rows.append([label, *_cpu_cells(before_us, after_us)])
+            elif workload.part == "commits":
+                commit_rows.append([label, *_commit_cells(before_us, after_us)])
             else:
                 ratio_min = RATE_RATIOS_MIN[store].get(workload.part)
                 rate_rows.append([label, *_rate_cells(before_us, after_us, ratio_min)])
     columns = ["Now", "Baseline", measure.RATIO_COLUMN, "Target"]
     measure.print_aligned(
-        "Events per second in `recover`, for streams with a charge and a refund. Logging is off. Higher is better.",
+        "Events per second in `recover` or a consumer, for streams with a charge and a refund. Logging is off."
+        " Higher is better.",
         ["Backlog", *columns],
         rate_rows,
     )
@@ -83,6 +88,11 @@ def _compare(options: measure.Options, checkout: Path, store: str, locate: Calla
         f" with `concurrency={WORKERS}`. Lower is better.",
         ["Live event", *columns],
         cpu_rows,
+    )
+    measure.print_aligned(
+        f"Commits to append and consume an event with `concurrency={WORKERS}`. Lower is better.",
+        ["Live event", *columns],
+        commit_rows,
     )
 
 
@@ -115,3 +125,10 @@ def _cpu_cells(before_us: list[float], after_us: list[float]) -> list[str]:
     ratio = median(measure.ratios(after_us, before_us))
     target = measure.verdict(f"At most {CPU_RATIO_MAX}", is_met=ratio <= CPU_RATIO_MAX)
     return [*measure.compare(after_us, before_us), target]
+
+
+def _commit_cells(before_millionths: list[float], after_millionths: list[float]) -> list[str]:
+    ratios = measure.ratios(after_millionths, before_millionths)
+    medians = [f"{median(series) / 1e6:.2f}" for series in (after_millionths, before_millionths)]
+    target = measure.verdict("At most 1", is_met=median(ratios) <= 1)
+    return [*medians, measure.spread(ratios, ".2f"), target]

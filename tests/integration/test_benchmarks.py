@@ -21,6 +21,8 @@ DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
 EFFECTS = ["Effects in `consume`", "One live event, in a consumer", "One live event, in the caller"]
 REACTIONS = {"Effects in reactions", "Effects in reactions, 32 slots", "Effects in reactions, `async def`"}
 START = "Process start to first `recover`"
+PHASES = ["First", "Steady", "Restart", "Drain"]
+TENANT_TARGETS = "The journal's targets for the healthy tenants."
 
 pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
 
@@ -54,7 +56,7 @@ def test_default_suite_needs_neither_other_packages_nor_app(tmp_path: Path, monk
     assert "1 of 9: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
-    assert result.stdout.count("\n| ---") == 6
+    assert result.stdout.count("\n| ---") == 8
     assert "Equal work" not in result.stdout
     assert compared_rows(result.stdout, "The price of a mirror") == {"One caller", "32 threads"}
     assert re.search(r"Median delay, ms +\| \d", result.stdout)
@@ -72,10 +74,19 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consume`"}
     for commits in ("Two", "One, shared"):
         assert compared_rows(result.stdout, "An ordered backlog", commits) == {"`concurrency=1`", "`concurrency=2`"}
-    _, first_caption, first_table, second_caption, *_ = result.stdout.split("\n\n")
-    assert first_caption.startswith("A few slow effects")
-    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", first_table) == ["journal", "eventsourcing"]
-    assert second_caption.startswith("An ordered backlog")
+    _, *paragraphs = result.stdout.split("\n\n")
+    tables = {
+        caption.partition(":")[0]: table for caption, table in zip(paragraphs[::2], paragraphs[1::2], strict=False)
+    }
+    assert re.findall(r"^\| ([^|]+?) +\| \d", tables["A few failing tenants"], re.MULTILINE) == [
+        "journal",
+        "journal, a consumer for each tenant",
+        "eventsourcing",
+        "eventsourcing, without retries",
+        "A thread pool, without retries",
+    ]
+    assert re.findall(r"(?:Under|At most) (\d+): ", tables[TENANT_TARGETS]) == ["30", "150", "14"]
+    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", tables["A few slow effects"]) == ["journal", "eventsourcing"]
 
 
 @pytest.mark.slow(nightly=True)
@@ -157,9 +168,10 @@ def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None
     result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "tail")
 
     assert result.returncode == 0, result.stderr
-    assert re.findall(r"\| (.+?) +\| None +\| \d", result.stdout) == ["journal", "eventsourcing", "A thread pool"]
-    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", result.stdout) == ["journal", "eventsourcing"]
-    assert re.findall(r"Under ([\d.]+): ", result.stdout) == ["30", "0.1"]
+    delays, _, targets = result.stdout.partition("The journal's targets")
+    assert re.findall(r"\| (.+?) +\| None +\| \d", delays) == ["journal", "eventsourcing", "A thread pool"]
+    assert re.findall(r"\| (.+?) +\| 0.2% +\| \d", delays) == ["journal", "eventsourcing"]
+    assert re.findall(r"Under ([\d.]+): ", targets) == ["30", "0.1", "30", "0.1"]
 
 
 @pytest.mark.slow(nightly=True)
@@ -168,9 +180,22 @@ def test_recover_suite_compares_each_workload_with_the_baseline(tmp_path: Path) 
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
-    assert len(compared_rows(output, "Events per second")) == 6
+    assert len(compared_rows(output, "Events per second")) == 7
     assert compared_rows(output, "CPU time") == {"An instant effect", "An effect of 20 ms"}
-    assert output.count(": met") + output.count(": **missed**") == 8
+    assert compared_rows(output, "Commits to") == {"One event at a time"}
+    assert output.count(": met") + output.count(": **missed**") == 10
+
+
+@pytest.mark.slow(nightly=True)
+def test_blocked_suite_reports_each_phase_and_target(tmp_path: Path) -> None:
+    arguments = ["blocked", "--quick", "--only", "LMDB long", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert len(compared_rows(output, "Milliseconds for a report")) == 4
+    assert re.findall(r"^\| (First|Steady|Restart|Drain)", output, re.MULTILINE) == PHASES
+    assert "Under 50: met" in output
+    assert "None: met" in output
 
 
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:

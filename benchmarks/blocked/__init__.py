@@ -1,0 +1,1 @@
+"""A consumer behind very many waiting events."""
