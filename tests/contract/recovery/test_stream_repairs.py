@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 from msgspec.structs import astuple
 
-from journal import Committed, Journal, NotPerformed, RetryAfter
+from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
 from journal._core.consumers.repairs import cursor_actions
 from journal.admin import StreamChange
 from journal.errors import InvalidCompactionError
@@ -270,6 +270,55 @@ def test_event_whose_retry_starts_meanwhile_is_not_given_up(tenants: Tenants, mo
         tenants.catch_up()
         assert resend(tenants, dry_run=True) == (1, 0, 0)
     assert tenants.sent == ["ann-1"]
+
+
+def test_stream_is_not_given_up_once_a_retry_has_got_past_its_failure(tenants: Tenants) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [*tenants.intents(event), Intent(event.effect_key("log"), slow, idempotent="forever")]
+
+    slow = BlockingStub()
+    tenants.fail("ann")
+    tenants.append(*ANN[:2])
+    with tenants.running(intents=intents):
+        tenants.wait_for(blocked=1, deferred=2)
+        tenants.errors.clear()
+        tenants.admin.retry_consumer("hooks", **BY)
+        slow.wait_until_entered()
+
+        change = give_up(tenants, force=True)
+
+        slow.open()
+        tenants.catch_up()
+    assert (change, tenants.sent) == ((0, 1, 2), ANN[:2])
+
+
+def test_event_of_another_group_that_settles_meanwhile_is_not_given_up(
+    tenants: Tenants, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def settle_second() -> None:
+        tenants.errors.clear()
+        tenants.admin.retry_consumer("hooks", skipped=tenants.at["ann-2"], **BY)
+        tenants.wait_for(blocked=1)
+
+    tenants.fail("ann")
+    tenants.append(*ANN[:2])
+    with tenants.running(ordered_by=None):
+        tenants.wait_for(blocked=2)
+        before_commit(monkeypatch, 1, settle_second)
+
+        assert give_up(tenants) == (1, 0, 1)
+
+
+def test_two_operators_queue_each_event_once(tenants: Tenants, monkeypatch: pytest.MonkeyPatch) -> None:
+    tenants.fail("ann")
+    tenants.append(*ANN)
+    tenants.recover()
+    give_up(tenants)
+    before_commit(monkeypatch, 1, partial(resend, tenants))
+
+    resend(tenants)
+
+    assert [each.op_id for each in tenants.status().actions if each.action == "retry"] == ANN
 
 
 def test_interrupted_commands_keep_the_order_and_can_be_repeated(

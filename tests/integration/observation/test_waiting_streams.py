@@ -93,6 +93,29 @@ def test_first_stuck_event_is_listed_past_the_cap(
     assert len(tenants.admin.consumers(limit=None)[0].waiting) == 26
 
 
+def test_next_stuck_event_is_listed_past_the_cap_once_the_first_is_skipped(tenants: Tenants) -> None:
+    tenants.block(22)
+    with tenants.running(concurrency=32, retry=Retry(attempts=2, initial=DAY, maximum=DAY)):
+        tenants.wait_for(blocked=22)
+        for op_id in ("t0-1", "t21-1"):
+            tenants.admin.retry_consumer("hooks", skipped=tenants.at[op_id], **BY)
+        wait_until(lambda: tenants.status("t0").is_stuck and tenants.status("t21").is_stuck)
+
+    tenants.admin.skip_event("hooks", tenants.at["t0-1"], **BY)
+
+    assert (tenants.status().op_id, tenants.status().blocked_groups) == ("t21-1", 21)
+
+
+def test_each_stream_needs_force_only_for_its_own_effect(tenants: Tenants, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(waiting, "COUNTED_MAX", 1)
+    tenants.errors |= {"ann": TimeoutError(), "bob": NotPerformed("down"), "cyd": TimeoutError()}
+    tenants.append("ann-1", "bob-1", "cyd-1")
+    with tenants.running():
+        tenants.wait_for(blocked=3)
+
+    assert [tenants.status(name).may_have_happened for name in ("ann", "bob", "cyd")] == [True, False, True]
+
+
 def test_events_for_which_ordered_by_raises_are_listed_past_the_cap(tenants: Tenants, clock: ManualClock) -> None:
     def ordered_by(event: Committed) -> str:
         return {name: name for name in others}[event.stream]
@@ -266,7 +289,7 @@ def test_counts_leave_out_the_events_that_recover_has_settled(
     assert (status.blocked_groups, status.deferred_events, status.waiting, status.reason) == (0, 0, (), None)
 
 
-def test_failed_resend_is_listed_although_the_cursor_has_passed_it(tenants: Tenants, clock: ManualClock) -> None:
+def test_failed_resend_is_stuck_only_once_an_old_event_waits_for_it(tenants: Tenants, clock: ManualClock) -> None:
     tenants.errors["ann"] = ExpiredError()
     tenants.append("ann-1")
     with tenants.running():
@@ -278,6 +301,12 @@ def test_failed_resend_is_listed_although_the_cursor_has_passed_it(tenants: Tena
 
         assert (status.op_id, status.reason, status.is_stuck) == ("ann-1", "failed", False)
         assert not tenants.admin.status().needs_operator
+    tenants.append("ann-2")
+    clock.advance(7 * DAY)
+
+    with tenants.running():
+        status = tenants.wait_for(blocked=1, deferred=2)
+        assert (status.reason, status.is_stuck, status.waiting[0].is_stuck) == ("failed", True, False)
 
 
 def test_failed_effect_needs_attention_once_its_event_is_skipped_after_the_cursor(tenants: Tenants) -> None:
