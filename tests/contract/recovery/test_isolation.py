@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from journal import Committed, Intent, Journal, NotPerformed, Retry, RetryAfter
+from journal import Committed, Intent, Journal, NotPerformed, Retry, RetryAfter, errors
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Payroll
 from tests.support.stubs import Boom, RecordingLogger, Stub
 from tests.support.threads import wait_until
@@ -62,9 +62,12 @@ def test_each_kind_of_stop_holds_up_only_its_stream(payroll: Payroll, reason: st
     def on_unresolved(intent: Intent, _: object) -> str:
         return "skip" if (reason, intent.key) == ("skipped", "ann 1") else "retry"
 
-    if reason in ("failed", "unresolved", "uncertain"):
+    if reason in ("failed", "unresolved"):
         payroll.freeze("ann 1", error=None if reason == "failed" else TimeoutError())
-        payroll.options["reconcile"] = Stub(Boom() if reason == "unresolved" else None)
+        payroll.options["reconcile"] = Stub(Boom())
+    elif reason == "uncertain":
+        with pytest.raises(errors.EffectUnresolvedError):
+            payroll.j.effect("ann 1", run=Stub(TimeoutError()))
     elif reason == "orphaned":
         with pytest.raises(Boom):
             payroll.j.run_effect(("ann", 1, "ann 1", "old name"), Stub(Boom()))
