@@ -12,7 +12,7 @@ from journal._core.log.tags.reading import TagSelection
 from journal._store import Row
 from journal.app._engine.running.retries import AppCall
 from tests.faults.chaos import ledger
-from tests.faults.simulation.bugs import JOB_BUGS, SERVICE_BUGS, Bug
+from tests.faults.simulation.bugs import CONSUMER_BUGS, JOB_BUGS, SERVICE_BUGS, Bug
 
 
 def _accept_a_miss(real: Any, *arguments: Any) -> Any:
@@ -66,6 +66,12 @@ LONG_BUGS: Final = {
 }
 """The bugs that only a long campaign can find."""
 
+OUTAGE_BUGS: Final = {
+    "bound is too high": CONSUMER_BUGS["bound is too high"],
+    "deferred event is not saved": CONSUMER_BUGS["deferred event is not saved"]._replace(violation="has passed"),
+}
+"""The bugs that only show while streams are blocked."""
+
 BUGS: Final = {
     "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
@@ -87,7 +93,7 @@ BUGS: Final = {
 
 def plant(name: str) -> None:
     """Put a bug into this process."""
-    bug = (BUGS | LONG_BUGS)[name]
+    bug = (BUGS | LONG_BUGS | OUTAGE_BUGS)[name]
     real = getattr(bug.target, bug.attribute)
 
     def wrapper(*arguments: Any, **options: Any) -> Any:

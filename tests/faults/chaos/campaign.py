@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import msgspec
 
@@ -39,6 +39,7 @@ SETTLE_SECONDS: Final = 60
 """After the last fault, how long to wait for the next job to finish. It detects hangs and does not measure speed."""
 
 OUTAGE_ERRORS: Final = ("JournalUnavailableError", "JournalBusyError")
+STOPS: Final = ("recovery_stopped", "consumer_failed", "consumer_stuck")
 
 Deck = Sequence[Callable[[], None]]
 
@@ -58,8 +59,8 @@ class Campaign:
     """A context manager, within which the workers and the load run.
 
     A campaign that `is_long` adds what needs more than a few seconds: the concurrent, resent and forgotten events of
-    `notices.py`, and on LMDB a mirror, from which lost journals are restored. With `only_consumes`, each call of the
-    ledger is a concurrent consumer.
+    `notices.py`, the blocked streams of `outages.py`, and on LMDB a mirror, from which lost journals are restored. With
+    `only_concurrency`, each call of the ledger is a consumer with that many workers.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Campaign:
         *,
         asynchronous_failover: bool = False,
         is_long: bool = False,
-        only_consumes: bool = False,
+        only_concurrency: int = 0,
         workers: int = 3,
         load: float = LOAD,
         bug: str | None = None,
@@ -91,7 +92,7 @@ class Campaign:
                 self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)
                 stack.callback(self._server.close)
                 self._server.start()
-            site = Site(str(directory / "journal"), self._provider.port, directory, is_long, only_consumes)
+            site = Site(str(directory / "journal"), self._provider.port, directory, is_long, only_concurrency)
             own_site = site._replace(location=self._server.connect()[1]) if self._server else site
             self._site = own_site
             if own_site.mirror:
@@ -225,10 +226,14 @@ class Campaign:
             found = list(checks.violations())
             found += checks.ledger_violations(events, cursor, debits)
             found += self.client.event_violations(is_final=is_final)
+            found += self.client.outages.violations(self._logged())
         for intent, verdict in self._archive.uncertain:
             if self.client.cause_of(intent, verdict) is None:
                 found.append(f"no fault explains {verdict}")
         return found
+
+    def _logged(self) -> list[Any]:
+        return read_lines(self._directory / "events.jsonl")
 
     def _checks(self) -> Checks:
         return Checks(self.client, self._provider.entries.copy(), self.faults)
@@ -237,6 +242,7 @@ class Campaign:
         """End the load, wait for all jobs and for `recover`, stop the workers, and return all violations."""
         with self.client.lock:
             self.client.is_submitting = False
+            self.client.outages.end()
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.unfinished()))
         # The ledger may still need the operator, and the client may still append.
         _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
@@ -264,7 +270,7 @@ class Campaign:
         checked = {verdict.position for _, verdict in self._archive.uncertain}
         return [
             f"an uncertain effect expired before its cause was checked: {event}"
-            for event in read_lines(self._directory / "events.jsonl")
+            for event in self._logged()
             if event["event"] == "effect_uncertain" and event["position"] not in checked and not self._is_lossy
         ]
 
@@ -275,7 +281,7 @@ class Campaign:
     def coverage(self) -> dict[str, dict[str, int]]:
         """Return how often each situation occurred that a long run must include."""
         checks = self._checks()
-        logged = read_lines(self._directory / "events.jsonl")
+        logged = self._logged()
         timeouts = [event for event in logged if event["event"] == "ledger_timed_out"]
         blocks = [event for event in logged if event["event"] == "ledger_block_left"]
         busy_blocks = sum(checks.was_consuming(event["process"], event["left_at"]) for event in blocks)
@@ -289,6 +295,7 @@ class Campaign:
         }
         if self._site.is_long:
             coverage["notices"] = self.client.notices.counts(self.client.app.journal)
+            coverage["blocked streams"] = self.client.outages.counts(logged)
         if self._site.mirror:
             coverage["mirror"] = {"lost journals": sum(fault.kind == LOST_JOURNAL for fault in self.faults)}
         return coverage
@@ -309,19 +316,19 @@ class Campaign:
             found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]
         if not self._is_lossy and app.journal.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
-        for event in read_lines(self._directory / "events.jsonl"):
+        for event in self._logged():
             if event["event"] == "worker_failed" and not event["error"].startswith(OUTAGE_ERRORS):
                 found.append(f"a worker logged an error that no outage explains: {event}")
             if event["event"] == "ledger_failed":
                 found.append(f"the ledger raised an error that no outage explains: {event['error']}")
-            if event["event"] == "recovery_stopped" and event["reason"] in ("conflict", "corrupt", "orphaned"):
+            if event["event"] in STOPS and event.get("reason") in ("conflict", "corrupt", "orphaned"):
                 found.append(f"the ledger stopped at {event['key']} with the reason {event['reason']}")
         return list(dict.fromkeys(found))  # Every call may raise the same error.
 
     def summary(self) -> str:
         jobs, entries = self.client.jobs.values(), self._provider.entries
         deliveries = self._checks().deliveries
-        logged = read_lines(self._directory / "events.jsonl")
+        logged = self._logged()
         events = Counter(event["event"] for event in logged)
         stops = Counter(event["reason"] for event in logged if event["event"] == "recovery_stopped")
         behind = self._count_unrecovered(self.client.events())

@@ -26,6 +26,7 @@ from journal.errors import (
 from journal.values import EffectRecord, JobInfo, LogEntry
 from tests.faults.chaos import coupons, ledger, notices, purchases, service
 from tests.faults.chaos.faults import Fault, Faults, seconds_without
+from tests.faults.chaos.outages import Outages
 from tests.faults.chaos.provider import DEBIT, Provider
 from tests.faults.chaos.service import Service, Site
 from tests.support.lines import read_lines
@@ -38,6 +39,9 @@ REFUSAL: Final = "a refusal followed a charge"
 POLL_SECONDS: Final = 1
 RESEND_SECONDS_MAX: Final = 3 * notices.PERIOD.total_seconds()
 """The longest absence of the operator. Some refusals must become old enough to be forgotten."""
+OUTAGE_SECONDS: Final = (8, 20)
+"""The range of an outage's length. Several workers take the cursor meanwhile."""
+CALM_SECONDS_MAX: Final = 15
 REPORT_SECONDS: Final = 5
 """How long a worker without faults may take to record an outcome that it knows. A later kill is no excuse."""
 
@@ -113,6 +117,7 @@ class Client:
         self._service = Service(site)
         self.app = self._service.app
         self.notices = notices.Notices(provider, faults.between)
+        self.outages = Outages(provider, self.notices, faults)
         self.app.journal.head()  # Opening the journal starts the schedule, which must precede the first expected tick.
         self._next_tick = math.floor(time.time()) + 1
         self._numbers = itertools.count()
@@ -128,6 +133,9 @@ class Client:
             self._agenda.enter(0, 0, self.append_notices)
             self._agenda.enter(0, 0, self._append_during_send)
             self._agenda.enter(0, 0, self._resend)
+            self._agenda.enter(0, 0, self._sample_cursor)
+        if site.is_long and load:
+            self._agenda.enter(CALM_SECONDS_MAX, 0, self._alternate_outages, (True,))
 
     @property
     def _admin(self) -> Admin:
@@ -214,6 +222,24 @@ class Client:
         if stream is not None:
             patiently(partial(self.notices.append, self.app.journal, stream, time.time()))
         self._agenda.enter(0.05 if stream is None else 0.5, 0, self._append_during_send)
+
+    def begin_outage(self, *, is_wide: bool) -> None:
+        """Block some streams, with a second notice behind the first of them."""
+        streams = self.outages.begin(self._rng, is_wide=is_wide)
+        for stream in [streams[0], *streams]:
+            patiently(partial(self.notices.append, self.app.journal, stream, time.time()))
+
+    def _alternate_outages(self, is_wide: bool) -> None:
+        if self.is_submitting:
+            self.begin_outage(is_wide=is_wide)
+            seconds = self._rng.uniform(*OUTAGE_SECONDS)
+            self._agenda.enter(seconds, 0, self.outages.end)
+            seconds += self._rng.uniform(0, CALM_SECONDS_MAX)
+            self._agenda.enter(seconds, 0, self._alternate_outages, (not is_wide,))
+
+    def _sample_cursor(self) -> None:
+        patiently(lambda: self.outages.sample(self.app.journal, list(self.app.journal.read(purchases.ORDERS))))
+        self._agenda.enter(POLL_SECONDS / 2, 0, self._sample_cursor)
 
     def _order(self) -> None:
         self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))

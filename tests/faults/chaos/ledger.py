@@ -37,6 +37,7 @@ LONG_BLOCK_SECONDS_MAX: Final = 5
 """In a long campaign, a consumer has time to catch up and then to read on."""
 CONCURRENCY: Final[tuple[dict[str, Any], ...]] = (
     {},
+    {"concurrency": 2},
     {"concurrency": 4},
     {"concurrency": 4, "ordered_by": lambda event: event.stream},
 )
@@ -72,7 +73,7 @@ class Ledger:
         log: Callable[..., None],
         *,
         is_long: bool,
-        only_consumes: bool,
+        only_concurrency: int,
     ) -> None:
         self.is_stopping = threading.Event()
         self._app = app
@@ -80,7 +81,7 @@ class Ledger:
         self._look_up = look_up
         self._log = log
         self._is_long = is_long
-        self._only_consumes = only_consumes
+        self._only_concurrency = only_concurrency
 
     def run(self) -> None:
         """Make random calls until `is_stopping` is set. Closing the app ends the last call."""
@@ -107,12 +108,13 @@ class Ledger:
         api = random.choice(APIS)
         (call,) = random.choices(list(CALLS), list(CALLS.values()))
         concurrency = random.choice(CONCURRENCY) if self._is_long else {}
-        if self._only_consumes:
-            call, concurrency = "consumer", CONCURRENCY[1]
+        if self._only_concurrency:
+            call, concurrency = "consumer", {"concurrency": self._only_concurrency}
         sender = CONCURRENT_CONSUMER if call == "consumer" and concurrency else call
         # Without `stream`, the calls also pass over the records of jobs, which retention deletes meanwhile.
         options: dict[str, Any] = {"intents": partial(self._intents, api, sender), "start": "beginning", **concurrency}
         if call == "consumer":
+            self._log("ledger_block_entered", concurrency=concurrency.get("concurrency", 1))
             left_at = self._consume(options) if api == "sync" else runner.run(self._consume_async(options))
             self._log("ledger_block_left", left_at=left_at)
             return

@@ -14,7 +14,7 @@ from journal.errors import SequenceConflictError
 from tests.faults.chaos.provider import CONCURRENT_CONSUMER, Entry, Provider
 
 PREFIX: Final = "notices-"
-STREAMS: Final = tuple(f"{PREFIX}{customer}" for customer in ("ann", "bob", "cat"))
+STREAMS: Final = tuple(f"{PREFIX}{customer}" for customer in ("ann", "bob", "cat", "dan", "eve", "fay", "gus"))
 NOTIFY: Final = "notify"
 """The action of a notice. It has a lookup, and the provider does not deduplicate it."""
 PERIOD: Final = timedelta(seconds=5)
@@ -62,17 +62,17 @@ class Notices:
     def __init__(self, provider: Provider, faults_between: Callable[[float, float, int], Sequence[object]]) -> None:
         self._provider = provider
         self._faults_between = faults_between
-        self._stored: list[Notice] = []
+        self.stored: list[Notice] = []
 
     def append(self, journal: Journal, stream: str, created_at: float) -> None:
-        sequence = 1 + sum(notice.stream == stream for notice in self._stored)
+        sequence = 1 + sum(notice.stream == stream for notice in self.stored)
         key = key_of(stream, sequence)
-        if len(self._stored) % BLOCKED_EVERY == 0:
+        if len(self.stored) % BLOCKED_EVERY == 0:
             self._provider.blocked.add(key)
         position = 0
         with contextlib.suppress(SequenceConflictError):  # An earlier try succeeded, and its ID is forgotten.
             position = journal.append(stream, Noticed(key), op_id=key, expected=sequence - 1).position
-        self._stored.append(Notice(stream, sequence, position, created_at))
+        self.stored.append(Notice(stream, sequence, position, created_at))
 
     def stream_to_read_on(self) -> str | None:
         """If a concurrent consumer is waiting for an answer, return a stream whose next notice could start at once."""
@@ -80,7 +80,7 @@ class Notices:
         if all(entry.answered_at < now for entry in self._sent_by_concurrent_consumers()):
             return None
         ended = {entry.request.key for entry in self._entries() if _is_final(entry) and entry.answered_at < now}
-        busy = {notice.stream for notice in self._stored if notice.key not in ended}
+        busy = {notice.stream for notice in self.stored if notice.key not in ended}
         return next((stream for stream in STREAMS if stream not in busy), None)
 
     def resend(self, journal: Journal) -> None:
@@ -105,7 +105,7 @@ class Notices:
 
     def undelivered(self) -> list[Notice]:
         delivered = {entry.request.key for entry in self._entries() if entry.receipt}
-        return [notice for notice in self._stored if notice.key not in delivered]
+        return [notice for notice in self.stored if notice.key not in delivered]
 
     def unsettled(self, journal: Journal) -> list[Key]:
         """Return the effects that have no result. If its reply was lost, even a delivered notice has none yet."""
@@ -130,7 +130,7 @@ class Notices:
                 yield f"{key} has no result"
 
     def _order(self) -> Iterator[str]:
-        predecessors = {each.key: key_of(each.stream, each.sequence - 1) for each in self._stored if each.sequence > 1}
+        predecessors = {each.key: key_of(each.stream, each.sequence - 1) for each in self.stored if each.sequence > 1}
         ended: dict[str, Entry] = {}
         for entry in self._entries():
             key = entry.request.key
@@ -152,7 +152,7 @@ class Notices:
     def _remains(self, journal: Journal, forgotten: set[Notice]) -> Iterator[str]:
         """Check that the journal has exactly the events and effects of the other notices."""
         for stream in STREAMS:
-            kept = {notice.key for notice in self._stored if notice.stream == stream and notice not in forgotten}
+            kept = {notice.key for notice in self.stored if notice.stream == stream and notice not in forgotten}
             events = {event.op_id for event in journal.read(stream, after=journal.floor(stream))}
             effects = {record.key[2] for record in journal.effects(prefix=(stream,))}
             if events != kept or effects != kept:
@@ -178,7 +178,7 @@ class Notices:
 
     def count_read_on(self) -> int:
         """Count the notices that were both appended and sent while their consumer was running one other effect."""
-        created_at = {notice.key: notice.created_at for notice in self._stored}
+        created_at = {notice.key: notice.created_at for notice in self.stored}
         keys = set()
         for running, later in itertools.permutations(self._sent_by_concurrent_consumers(), 2):
             key = later.request.key
@@ -195,4 +195,4 @@ class Notices:
 
     def _forgotten(self, journal: Journal) -> set[Notice]:
         floors = {stream: journal.floor(stream) for stream in STREAMS}
-        return {notice for notice in self._stored if notice.position <= floors[notice.stream]}
+        return {notice for notice in self.stored if notice.position <= floors[notice.stream]}

@@ -86,6 +86,9 @@ class Provider(socketserver.ThreadingTCPServer):
         self.port = self.server_address[1]
         self.entries: list[Entry] = []
         self.blocked: set[str] = set()  # the keys to decline
+        self.outages: dict[str, Outcome] = {}  # the outcome of each request and lookup, by the first part of its key
+        self.answered_lookups: dict[str, list[float]] = defaultdict(list)  # their times, by key
+        self._keys: dict[str, str] = {}  # by reference
         self._rng = rng
         self._weights = weights
         self._receipts: dict[str, str] = {}
@@ -112,8 +115,11 @@ class Provider(socketserver.ThreadingTCPServer):
         time.sleep(self._rng.uniform(0, LATENCY_SECONDS_MAX))
         with self._lock:
             (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
+            key = self._keys[request.reference] = request.key or self._keys.get(request.reference, "")
             if time.time() >= request.expires_at:
                 outcome = "too late"
+            elif outage := self.outages.get(key.partition("/")[0]):
+                outcome = outage
             elif request.key in self.blocked:
                 outcome = "declined"
             elif request.action == DEBIT:
@@ -125,6 +131,8 @@ class Provider(socketserver.ThreadingTCPServer):
             if request.action != "lookup":
                 receipt = self._carry_out(request) if outcome in ("answered", "reply lost") else None
                 self.entries.append(Entry(request, outcome, receipt, arrived_at, answered_at))
+            elif outcome == "answered":
+                self.answered_lookups[key].append(arrived_at)
             reply = Reply(outcome, self._receipts.get(request.reference))
         time.sleep(max(answered_at - time.time(), 0))
         return reply

@@ -65,7 +65,7 @@ class Site(NamedTuple):
     provider_port: int
     directory: Path
     is_long: bool  # See `Campaign`.
-    only_consumes: bool = False
+    only_concurrency: int = 0
 
     @property
     def is_remote(self) -> bool:
@@ -422,7 +422,7 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
         partial(look_up, port),
         FileLogger(site).error,
         is_long=site.is_long,
-        only_consumes=site.only_consumes,
+        only_concurrency=site.only_concurrency,
     )
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         posting = BackgroundCall(ledger.run)

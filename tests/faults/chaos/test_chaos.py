@@ -1,13 +1,15 @@
 """Short campaigns. Use `python -m tests.faults.chaos` for a long one."""
 
 import shutil
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import journal
 from tests.faults.chaos import client
-from tests.faults.chaos.bugs import BUGS, LONG_BUGS
+from tests.faults.chaos.bugs import BUGS, LONG_BUGS, OUTAGE_BUGS
 from tests.faults.chaos.campaign import Campaign
 from tests.faults.chaos.notices import Notices
 from tests.faults.chaos.purchases import ORDERS, Placed
@@ -15,6 +17,8 @@ from tests.support.processes import Processes
 from tests.support.threads import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+ONE_CONSUMER: dict[str, Any] = {"is_long": True, "workers": 1, "load": 0}
 
 
 def test_jobs_survive_chaos_on_lmdb(processes: Processes, tmp_path: Path) -> None:
@@ -41,10 +45,30 @@ def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
                 campaign.client.append_notices()
             return campaign.client.notices.count_read_on() > 0
 
-    with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, only_consumes=True, workers=1, load=0) as campaign:
+    with Campaign(processes, tmp_path, "lmdb", seed=1, only_concurrency=4, **ONE_CONSUMER) as campaign:
         wait_until(has_read_on, is_expensive=True)
         campaign.workers[0].kill()
         assert campaign.finish() == []
+
+
+def test_notices_survive_the_kill_of_a_consumer_at_its_bound(
+    processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "RESEND_SECONDS_MAX", 1)
+
+    def has_counted(*names: str) -> bool:
+        with campaign.client.lock:
+            counts = campaign.coverage()["blocked streams"]
+        return all(counts[name] for name in names)
+
+    with Campaign(processes, tmp_path, "lmdb", seed=1, only_concurrency=2, **ONE_CONSUMER) as campaign:
+        for is_wide, count in [(False, "notices sent past them"), (True, "bound reached")]:
+            with campaign.client.lock:
+                campaign.client.begin_outage(is_wide=is_wide)
+            wait_until(partial(has_counted, count), is_expensive=True)
+        campaign.workers[0].kill()
+        assert campaign.finish() == []
+        assert has_counted("blocked events", "events behind them", "kills")
 
 
 def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processes: Processes, tmp_path: Path) -> None:
@@ -77,6 +101,18 @@ def test_planted_bug_is_found_in_the_notices(
 
     with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, load=0, bug=bug) as campaign:
         wait_until(append_and_check, is_expensive=True)
+
+
+@pytest.mark.slow(nightly=True)
+@pytest.mark.parametrize("bug", OUTAGE_BUGS)
+def test_planted_bug_is_found_in_an_outage(processes: Processes, tmp_path: Path, bug: str) -> None:
+    def is_found() -> bool:
+        return any(OUTAGE_BUGS[bug].violation in violation for violation in campaign.violations())
+
+    with Campaign(processes, tmp_path, "lmdb", seed=1, bug=bug, only_concurrency=2, **ONE_CONSUMER) as campaign:
+        with campaign.client.lock:
+            campaign.client.begin_outage(is_wide=True)
+        wait_until(is_found, is_expensive=True)
 
 
 @pytest.mark.slow(nightly=True)
