@@ -1,5 +1,6 @@
 """Outages, failovers and takeovers while a concurrent consumer runs one event and reads the next ones."""
 
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -8,11 +9,13 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, Journal
+from journal import Accepted, Committed, Intent, Journal
+from journal._core.consumers.events.unfinished_effects import RetriedEffects
 from journal._runtime.handle import import_postgres
+from journal.admin import Admin
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
-from tests.support.live_payments import Payments, append, open_with, wait_for_cursor
+from tests.support.live_payments import NAME, Payments, append, open_with, wait_for_cursor
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
@@ -161,6 +164,49 @@ def test_waiting_event_that_a_failover_has_lost_does_not_start(
         assert payments.sent() == [*during_the_round, "ann/kept", "ann/refund"]
         assert accepted(j) == set(payments.sent())
         assert list(j.verify()) == []
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
+    proxy: Proxy,
+    copy_server: Callable[[str], Restore],
+    payments: Payments,
+    monkeypatch: pytest.MonkeyPatch,
+    concurrency: int,
+) -> None:
+    # The gap in the log after a failover would also make the consumer forget what it knows about unfinished effects.
+    monkeypatch.setattr(RetriedEffects, "_expires_at", property(lambda _: math.inf, lambda *_: None))
+    signed: dict[str, Any] = {"actor": "eve", "reason": "test"}
+
+    def lose_reply() -> None:
+        raise TimeoutError
+
+    def old_intents(event: Committed) -> list[Intent]:
+        if event.stream == "bob":
+            raise KeyError(event.stream)
+        return [Intent("old key", lose_reply, idempotent=3600)]
+
+    def skipped() -> list[tuple[str, object]]:
+        return [(each.action, each.key) for each in admin.status().cursors[0].skipped]
+
+    with open_with("sync", proxy.url) as j:
+        admin, ann, bob = Admin(j), append(j, "ann/charge"), append(j, "bob/charge")
+        assert j.recover(NAME, intents=old_intents, start="beginning").stopped
+        for position in (ann, bob):
+            admin.skip_event(NAME, position, force=True, **signed)
+        fail_over = copy_server("replica")
+        admin.resolve("old key", Accepted(None), **signed)
+
+        with payments.consumer(j, concurrency=concurrency):
+            admin.retry_consumer(NAME, skipped=bob, **signed)
+            wait_until(lambda: len(skipped()) == 1)
+            fail_over()
+            j.confirm_restored(without_logs=True, trust_lookups=True)
+            admin.retry_consumer(NAME, skipped=ann, **signed)
+            wait_until(lambda: admin.status().cursors[0].waiting or ("retry", "old key") not in skipped())
+
+        assert payments.sent() == ["bob/charge"]
+        assert [key for _, key in skipped()] == ["old key", None]
 
 
 def consume(api: str, url: str, payments: Payments) -> list[str]:
