@@ -10,7 +10,7 @@ from pathlib import Path
 
 import journal
 from journal._storage.lmdb.mirror.format import read_last_mark
-from tests.faults.mirror import crash_points, service
+from tests.faults.mirror import crash_points, service, tenants
 from tests.faults.mirror.service import POLL_SECONDS, STREAM
 from tests.faults.mirror.site import PROCESSES, Site
 from tests.faults.webhooks.campaign import generate
@@ -22,6 +22,8 @@ from tests.support.processes import KILLED, ForkServer, Process, Processes
 KILLS = ("after-frame", "random", "mid-frame", "random", "after-request", "random", "before-request")
 LOSSES = ("after-request", "after-frame", "while-running", "after-acknowledgement", "mid-frame", "random")
 BUGS = ("stale-mirror", "empty-redo")
+OUTAGE_FAULTS = 10
+"""For a consumer, another tenant is blocked after this many faults."""
 DELAY_SECONDS_MAX = 0.02
 TIMEOUT_SECONDS = 120
 
@@ -53,6 +55,9 @@ class Campaign:
         """Kill all processes, delete the journal, and restore it with one command."""
         site = self._site
         self._resume()
+        if self._service_name == "consumer":
+            with journal.open(site.journal, readonly=True) as j:
+                self._wait(lambda: tenants.count_passed(j) > 0)
         if self._bug == "stale-mirror":
             self._roll_back_mirror()
         elif moment == "while-running":
@@ -74,6 +79,7 @@ class Campaign:
         check_nothing_lost(site)
 
     def finish(self) -> None:
+        tenants.block(self._site, None)
         self._resume()
         self._site.end_marker.touch()
         self._wait(lambda: not self._running)
@@ -124,9 +130,11 @@ def acknowledged(site: Site) -> list[int]:
 
 def check_nothing_lost(site: Site) -> None:
     with journal.open(site.journal, readonly=True) as j:
-        stored = {(event.position, event.at, event.op_id) for event in j.read(STREAM)}
-    lost = site.seen() - stored
-    assert not lost, f"lost events: {sorted(lost)}"
+        events = list(j.read(STREAM))
+        lost = site.seen() - {(event.position, event.at, event.op_id) for event in events}
+        assert not lost, f"lost events: {sorted(lost)}"
+        tenants.check_cursor(site, j, events)
+    tenants.check_order(site)
 
 
 def check_end(site: Site) -> None:
@@ -173,7 +181,8 @@ def run(
     loss_moments = itertools.cycle(LOSSES)
     with ForkServer() as processes:
         campaign = Campaign(site, processes, service_name, seed, bug)
-        for fault in faults:
+        for number, fault in enumerate(faults):
+            tenants.block(site, number // OUTAGE_FAULTS % tenants.TENANTS)
             if fault == "kill":
                 campaign.kill_one(next(kill_moments))
             else:

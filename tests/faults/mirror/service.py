@@ -8,12 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from journal import App, Committed, Intent, Journal, Reducer, Retry
+from journal import App, Committed, Intent, Journal, NotPerformed, Reducer, Retry
 from journal.errors import JournalError
-from tests.faults.mirror import crash_points, probes
+from tests.faults.mirror import crash_points, probes, tenants
 from tests.faults.mirror.site import PROCESSES, Site
 from tests.faults.webhooks.service import Webhook, requests_of
 from tests.support.stubs import RecordingLogger
+from tests.support.threads import TIMEOUT_SECONDS
 
 STREAM = "webhooks"
 POLL_SECONDS = 0.01
@@ -72,11 +73,44 @@ def serve_with_recover(site: Site, slot: int) -> None:
         ]
 
     def settle() -> None:
-        while j.recover("requests", intents=intents, start="beginning").stopped:
+        while j.recover(tenants.CURSOR, intents=intents, start="beginning").stopped:
             time.sleep(POLL_SECONDS)
 
     with journal.open(site.journal, create=True, **options_of(site)) as j:
         store_webhooks(site, j, slot, partial(append, site, j), settle)
+
+
+def serve_with_consumer(site: Site, slot: int) -> None:
+    """Each process has another concurrency. The last one also calls `recover` beside whichever consumer runs."""
+
+    def send_unless_blocked(event: Committed, request: str) -> int:
+        if tenants.is_blocked(site, event):
+            raise NotPerformed("the account is frozen")
+        tenants.note_request(site, event)
+        return send(site, request)
+
+    def intents(event: Committed) -> list[Intent]:
+        site.add_seen(event)
+        return [
+            Intent(request, run=partial(send_unless_blocked, event, request), reconcile=partial(look_up, site, request))
+            for request in requests_of(event.data)
+        ]
+
+    def wait_for_backlog() -> None:
+        if slot == PROCESSES - 1:
+            j.recover(tenants.CURSOR, intents=intents)
+        *_, earlier = j.read(STREAM, backwards=True, limit=BACKLOG_MAX)
+        while not (tenants.is_delivered(site, earlier) or tenants.is_blocked(site, earlier)):
+            time.sleep(POLL_SECONDS)
+
+    options: dict[str, Any] = {"concurrency": 2 + slot, "ordered_by": tenants.tenant_of, "retry": RETRY}
+    with (
+        journal.open(site.journal, create=True, **options_of(site)) as j,
+        j.consumer(tenants.CURSOR, intents=intents, start="beginning", **options),
+    ):
+        store_webhooks(site, j, slot, partial(append, site, j), wait_for_backlog)
+        (last,) = j.read(STREAM, backwards=True, limit=1)
+        j.wait_for_cursor(tenants.CURSOR, last.position, timeout=TIMEOUT_SECONDS)
 
 
 def serve_with_app(site: Site, slot: int) -> None:
@@ -111,7 +145,7 @@ def serve_with_app(site: Site, slot: int) -> None:
             handle.job(webhook["delivery"]).result()
 
 
-SERVICES = {"recover": serve_with_recover, "app": serve_with_app}
+SERVICES = {"recover": serve_with_recover, "consumer": serve_with_consumer, "app": serve_with_app}
 
 
 def main(directory: str, service: str, slot: int, bug: str | None) -> None:

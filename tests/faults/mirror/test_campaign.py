@@ -13,7 +13,10 @@ pytestmark = [pytest.mark.slow, needs_fork]
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_kills_and_deleted_journals_lose_and_repeat_nothing(tmp_path: Path, service: str) -> None:
-    run(tmp_path, service, generate_large(), kills=5, losses=3)
+    counts = run(tmp_path, service, generate_large(), kills=5, losses=3)
+
+    if service == "consumer":
+        assert counts["losses with a blocked tenant"] > 0
 
 
 @pytest.mark.slow(nightly=True)
