@@ -25,6 +25,8 @@ HEALTHY_STREAMS = 1_000
 STEADY_SECONDS = 10
 CAUGHT_UP_SECONDS = 0.1
 """The healthy events have caught up once none has waited for longer than this."""
+CATCH_UP_SECONDS_MAX = 30
+"""On a machine that is too slow for them, they never do."""
 BATCH_EVENTS = 1_000
 GROWTH_MB_MAX = 50
 PHASE_SECONDS_MAX = 1_800
@@ -33,7 +35,7 @@ POSTGRES_SHARE = 0.1
 QUICK_SHARE = 0.001
 RETRY = journal.Retry(maximum=60)
 """The default of a consumer."""
-QUICK_RETRY = journal.Retry(initial=0.05, factor=1)
+QUICK_RETRY = journal.Retry(initial=0.5, factor=1)
 
 
 class Outage(NamedTuple):
@@ -110,7 +112,7 @@ class Trial:
         self._outage = outage
         self._retry = QUICK_RETRY if is_quick else RETRY
         self._steady_seconds = 0.1 if is_quick else STEADY_SECONDS
-        self._lag_seconds_max = math.inf if is_quick else CAUGHT_UP_SECONDS
+        self._catch_up_seconds = 0 if is_quick else CATCH_UP_SECONDS_MAX
         self._board: Any = multiprocessing.RawValue(sender.Board)
         self._due_at: list[float] = []  # for each healthy event
         self._first_unsent = 0
@@ -195,7 +197,9 @@ class Trial:
         first = len(self._due_at)
         started = time.monotonic()
         self._wait_until(has_ended)
-        self._wait_until(lambda: self._first_unsent > first + 1, lambda: self._lag_seconds() < self._lag_seconds_max)
+        self._wait_until(lambda: len(self._due_at) >= first + 2)  # A percentile needs two.
+        give_up_at = time.monotonic() + self._catch_up_seconds
+        self._wait_until(lambda: self._lag_seconds() < CAUGHT_UP_SECONDS or time.monotonic() >= give_up_at)
         seconds = time.monotonic() - started
         numbers = range(first, len(self._due_at))
         self._wait_until(lambda: self._first_unsent >= numbers.stop)
@@ -209,14 +213,14 @@ class Trial:
             return 0
         return time.monotonic() - self._due_at[self._first_unsent]
 
-    def _wait_until(self, *conditions: Callable[[], bool]) -> None:
-        """Sample the sender's progress and memory until all conditions hold."""
+    def _wait_until(self, condition: Callable[[], bool]) -> None:
+        """Sample the sender's progress and memory until a condition holds."""
         deadline = time.monotonic() + PHASE_SECONDS_MAX
         while time.monotonic() < deadline:
             while self._board.started_at[self._first_unsent]:
                 self._first_unsent += 1
             self._growth_mb = max(self._growth_mb, (self._private_bytes() - self._bytes_before) / 1e6)
-            if all(condition() for condition in conditions):
+            if condition():
                 return
             time.sleep(0.05)
         raise RuntimeError(f"a phase has not ended within {PHASE_SECONDS_MAX} seconds")
