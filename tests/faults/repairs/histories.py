@@ -25,7 +25,8 @@ FATES = {"succeed": 64, "refuse": 16, "reject": 4, "throttle": 3, "lose-request"
 """What becomes of a request, in percent."""
 OUTAGES = ("reject", "throttle", "lose-request", "lose-response")
 """The fates that all requests of one stream can have for several shifts."""
-WIDE_OUTAGE_SHARE = 0.5
+SCENARIOS = ("wide outage", "slow call", "one worker")
+"""The first two only choose the first shift."""
 SITUATIONS = (
     "read-on",
     "blocked",
@@ -101,7 +102,11 @@ class History:
         return endings + Counter(line.split()[0] for line in self.model.trace)
 
     def _work_with_faults(self) -> None:
-        if self._random.random() < WIDE_OUTAGE_SHARE:
+        scenario = self._random.choice(SCENARIOS)
+        if scenario == "one worker":
+            self._work_with_one_worker()
+            return
+        if scenario == "wide outage":
             self._reach_bound()
         else:
             self._append("a")
@@ -109,12 +114,22 @@ class History:
         for _ in range(SHIFTS):
             self._work_and_repair(self._random_shift())
 
+    def _work_with_one_worker(self) -> None:
+        """Keep the cursor from ever having a `read_through`, so that a retry which fails is marked as failed."""
+        for _ in range(SHIFTS):
+            shift = self._random_shift()
+            self._work_and_repair(shift if shift.route == "recover" else shift._replace(concurrency=1))
+            self._act("skip")
+            self._act("retry")
+
     def _reach_bound(self) -> None:
-        """Lose the responses for more streams than two workers may leave in doubt."""
+        """Throttle one stream, and lose the responses for more streams than two workers may leave in doubt."""
+        self._outages["a"] = "throttle"
+        self._append("a")
         for stream in "bcdefg":
             self._outages[stream] = "lose-response"
             self._operator.append(stream, [Kind.PLAIN])
-        self._work(Shift("consumer", concurrency=2, timeout=None, effects_min=4), has_faults=False)
+        self._work(Shift("consumer", concurrency=2, timeout=None, effects_min=5), has_faults=False)
         self._outages.clear()
 
     def _work_and_repair(self, shift: Shift) -> None:

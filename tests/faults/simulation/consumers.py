@@ -233,7 +233,8 @@ class ConsumerSimulation(EffectSimulation):
         if self._scenario != "blocked":
             return
         for process in self.processes:
-            if process in self.audit.excused:
+            ctx = process.journal._ctx  # For a store in memory, no thread retries its postponed writes.
+            if ctx.unsent or ctx.postponed or process in self.audit.excused:
                 process.kill()
         end = self.steps + UNBLOCKING_STEPS_MAX
         while self.waiting.skipped or any(row.position > self.waiting.row.cursor for row in self.events()):
