@@ -61,8 +61,10 @@ class KnownActions:
 
     def read_retries(self, positions: Iterable[int], reader: _store.Reader) -> Iterator[tuple[int, ActionRow]]:
         """Yield those of some events whose retry is queued, or has failed and holds up others, with the last action."""
+        # There may be many actions since `read`. Unlike `read_last`, this reads them only once.
+        current = cursor_actions.read_index(reader, self._name, self._cache)
         for position in sorted(positions):
-            last = self.read_last(position, reader)
+            last = cursor_actions.read_lasts(reader, self._name, [position], current).get(position)
             # Without a last action, the event was deleted or erased, or another call has run it.
             if last is None or not (last.action == "retry" or answers.blocks_retries(reader, last)):
                 self._drop(position)
@@ -72,5 +74,7 @@ class KnownActions:
     def _drop(self, position: int) -> None:
         """Keep `read_retries` from being asked about an event again before its next action."""
         index = self.index
+        if position not in index.queued and position not in index.failed:
+            return
         self.index = replace(index, queued=index.queued - {position}, failed=index.failed - {position})
         self._cache[self._name] = self.index
