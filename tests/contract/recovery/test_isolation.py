@@ -130,7 +130,7 @@ def test_event_for_which_no_thread_can_start_is_retried(payroll: Payroll, monkey
     monkeypatch.setattr(pool, "start", start_if_possible)
     payroll.add("ann 1")
     with payroll.consumer(intents=intents, retry=QUICK):
-        payroll.wait_for("ann 1")
+        wait_until(lambda: payroll.paid)  # `wait_for` could start a thread too.
 
     assert payroll.calls == ["ann 1"]
     assert [fields["error"] for fields in payroll.failures()] == ["RuntimeError: can't start new thread"]
