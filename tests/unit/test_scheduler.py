@@ -150,7 +150,7 @@ def test_probes_prefer_a_group_that_has_arrived_and_pause_longer_after_each_fail
 
 
 def test_healthy_groups_behind_dead_ones_are_probed_one_after_another() -> None:
-    consumer = after_an_outage("dead 1", "dead 2", "dead 3", "live 1", "dead 4", "live 2")
+    consumer = after_an_outage("dead 1", "dead 2", "dead 3", "live 1", "dead 4", "dead 5", "live 2")
 
     consumer.settle(*consumer.start())
     consumer.fail(*consumer.start())
@@ -158,15 +158,17 @@ def test_healthy_groups_behind_dead_ones_are_probed_one_after_another() -> None:
     assert consumer.start() == [6]
 
 
-def test_groups_that_an_outage_has_left_take_turns_with_new_ones() -> None:
+def test_groups_that_an_outage_has_left_get_only_every_fourth_turn_beside_new_ones() -> None:
     consumer = after_an_outage(*range(100), "live")
     consumer.settle(*consumer.start())
 
-    for oldest in (3, 4, 5):
-        newest = consumer.add("live")
-        assert consumer.start() == [newest, oldest]
-        consumer.fail(oldest)
-        consumer.settle(newest)
+    for oldest in (3, 4):
+        newest = consumer.add("cat", "dan", "eve")
+        started = []
+        for _ in range(2):
+            started += consumer.start()
+            consumer.settle(*consumer.running)
+        assert started == [newest, newest - 1, newest - 2, oldest]
 
 
 @pytest.mark.parametrize("retry_after,pause", [(30, 30), (HOUR, 60)])
