@@ -46,6 +46,9 @@ class Bank:
         defaults: dict[str, Any] = {"concurrency": 2, "retry": Retry(initial=3600), "on_uncertain": "stop"}
         return self.j.consumer("bank", intents=self._intents, start="beginning", **defaults | options)
 
+    def recover(self) -> None:
+        self.j.recover("bank", intents=self._intents, start="beginning")
+
     def accept_charges(self) -> None:
         for customer in CUSTOMERS:
             self.admin.resolve(f"{customer} charge", Accepted(None), **BY)
@@ -97,3 +100,18 @@ def test_events_in_doubt_are_reached_after_their_groups_were_merged(bank: Bank) 
         bank.wait_for(bank.append("fay charge"))
 
     assert bank.sent[-3:] == ["eve charge", "eve refund", "fay charge"]
+
+
+def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank) -> None:
+    positions = [bank.append(f"{customer} charge", NotPerformed("frozen")) for customer in CUSTOMERS]
+    for position in positions:
+        bank.recover()
+        bank.admin.skip_event("bank", position, **BY)
+    for customer, position in reversed(list(zip(CUSTOMERS, positions, strict=True))):  # None waits for an earlier one.
+        bank.errors[f"{customer} charge"] = TimeoutError()
+        bank.admin.retry_consumer("bank", skipped=position, **BY)
+        bank.recover()
+
+    with bank.consumer():
+        wait_until(lambda: len(bank.admin.status().cursors[0].waiting) == len(CUSTOMERS))
+        assert bank.admin.status().cursors[0].is_at_bound
