@@ -68,10 +68,13 @@ class Turns(History):
         self._work_and_repair(self._random_shift())
         self._outages[stream := self._random.choice(self._streams)] = self._random.choice(LAST_OUTAGES)
         self._append(stream)
+        self._outages[dead := f"dead-{len(self.model.events)}-"] = "reject"  # The operator may skip the other one.
+        self._append(dead)
         self._append(f"healthy-{len(self.model.events)}-")
         self._kill_share = self._random.choice(LAST_KILL_SHARES)
         self._work_and_repair(Shift("consumer", self._random.choice([2, 8]), timeout=None))
         self._kill_share = KILL_SHARE
+        del self._outages[dead]
         for action in ("erase", "skip", "dismiss", "skip", "retry"):
             if self._random.random() < 0.6:
                 self._act(action)
