@@ -32,10 +32,9 @@ class Deferrals:
 
     def add_group(self, group: OrderingGroup) -> None:
         """Defer all events of a group."""
-        if group not in self._groups:
-            self._groups.add(group)
-            for position in group.positions:
-                self.add(position)
+        self._groups.add(group)
+        for position in group.positions:
+            self.add(position)
 
     def add(self, position: int) -> None:
         """Defer one event, unless it is deferred."""

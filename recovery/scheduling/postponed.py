@@ -37,10 +37,8 @@ class Postponed:
 
     def take(self, now: float) -> int | None:
         """Remove and return the event to ask now, if there is one."""
-        if self.sweep_at == math.inf:
-            return None
         position = self.positions.first
-        if not position or not self._is_first(position):
+        if not (position and self._is_first(position)):
             position = self._continue_sweep(now)
         self.positions.discard(position)
         return position or None

@@ -79,7 +79,7 @@ def test_failure_defers_its_group_and_keeps_the_cursor_before_it() -> None:
 
     scheduler = consumer.scheduler
     assert (scheduler.settled_through(0), scheduler.read_through, scheduler.count_behind(2)) == (1, 5, 2)
-    assert scheduler.changes() == ({2, 3, 5}, {2})
+    assert (scheduler.changed_deferrals, scheduler.changed_failures) == ({2, 3, 5}, {2})
     assert consumer.sleep() == HOUR
     assert consumer.start() == [2]
     assert consumer.running[2].event is None
@@ -261,6 +261,94 @@ def test_events_in_doubt_beyond_the_window_are_reached_after_a_restart(monkeypat
     assert consumer.start() == [11]
 
 
+def test_running_retry_counts_for_the_bound_although_its_event_is_not_in_doubt_yet() -> None:
+    consumer = Consumer(2)
+    for position in (1, 2, 3):
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+    consumer.add(None, None, None)
+    consumer.restart_behind(1)
+    consumer.add("ann")
+
+    assert consumer.start() == [4]
+
+
+def test_groups_that_wait_at_the_bound_do_not_keep_later_events_from_being_saved() -> None:
+    consumer = Consumer(2)
+    for position in (1, 2, 3):
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+    consumer.add(None, None, None, "ann", "bob")
+
+    consumer.fail(*consumer.start(), is_in_doubt=True)
+
+    assert consumer.scheduler.read_through == 5
+
+
+def test_only_a_resend_for_which_an_event_in_doubt_waits_starts_at_the_bound() -> None:
+    consumer = Consumer(2)
+    consumer.scheduler.pass_over(2)
+    consumer.scheduler.add_deferred(1, "eve")
+    for position in range(3, 7):
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+    consumer.add("ann", "bob", "cat", "dan")
+
+    consumer.scheduler.add_deferred(2, "cat")
+
+    assert consumer.start() == [2]
+
+
+def test_retry_that_is_due_waits_for_an_earlier_resend_and_for_a_running_event_of_its_group() -> None:
+    consumer = Consumer(4)
+    scheduler = consumer.scheduler
+    scheduler.pass_over(2)
+    consumer.add("ann")
+    consumer.fail(*consumer.start(), delay=0)
+
+    scheduler.add_deferred(2, "ann")
+    assert consumer.start() == [2]
+    scheduler.set_backoff(1, Backoff(0, 1))
+    scheduler.add_deferred(1, "ann")
+    assert consumer.start() == []
+
+    consumer.settle(2)
+    assert consumer.start() == [1]
+    scheduler.mark_saved()
+    consumer.settle(1)
+    assert scheduler.changed_failures == {1, 3}  # The events behind 3 are counted again.
+    assert consumer.start() == [3]
+
+
+def test_event_that_joins_a_blocked_group_is_counted_with_its_failure() -> None:
+    consumer = Consumer(4)
+    consumer.add("ann")
+    assert consumer.scheduler.is_unsettled(1)
+    consumer.fail(*consumer.start())
+    consumer.scheduler.mark_saved()
+
+    consumer.add("ann")
+
+    assert consumer.scheduler.changed_failures == {1}
+
+
+def test_event_that_an_operator_has_acted_on_while_it_ran_gets_another_turn() -> None:
+    consumer = Consumer(2)
+    consumer.add("ann", "ann")
+    consumer.start()
+
+    consumer.scheduler.mark_outdated(1)
+    consumer.settle(1)
+
+    assert consumer.start() == [1]
+
+
+def test_nothing_is_due_while_no_worker_is_free() -> None:
+    consumer = Consumer(2)
+    consumer.add("ann", "bob", "cat")
+
+    consumer.start()
+
+    assert consumer.scheduler.next_due() == math.inf
+
+
 def test_isolated_event_runs_alone() -> None:
     consumer = Consumer(4)
     consumer.add("ann", "bob")
@@ -287,8 +375,22 @@ def test_failed_event_without_a_key_holds_the_later_groups_but_not_the_earlier_o
     assert not consumer.scheduler.has_room()
     consumer.sleep()
     assert consumer.start() == [2]
-    consumer.scheduler.move(consumer.running.pop(2), "bob")
-    assert consumer.start() == [2]
+    consumer.scheduler.move(consumer.running.pop(2), "cat")
+    assert consumer.start() == [3, 2]
+
+
+def test_postponed_event_loses_its_failure_and_is_saved_only_beside_deferred_events() -> None:
+    consumer = Consumer(4)
+    consumer.add("ann", UNORDERED)
+    consumer.start()
+    consumer.postpone(2)
+    assert not consumer.scheduler.is_deferred(2)
+
+    consumer.add(UNORDERED)
+    consumer.fail(*consumer.start(), delay=0)
+    consumer.postpone(*consumer.start())
+
+    assert consumer.scheduler.backoff(3) is None
 
 
 def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() -> None:
@@ -311,8 +413,11 @@ def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() ->
     assert pauses == [1, 2, 4]
 
     consumer.scheduler.set_backoff(1, Backoff(0, 0))
-    consumer.settle(*consumer.start())
-    assert consumer.start() == [2]
+    for position in (1, 2, 3):
+        assert consumer.start() == [position]
+        consumer.settle(position)
+    consumer.now += 2 * HOUR
+    assert (consumer.start(), consumer.scheduler.next_due()) == ([], math.inf)
 
 
 class AnyHistory(RuleBasedStateMachine):
@@ -410,7 +515,7 @@ class AnyHistory(RuleBasedStateMachine):
     @invariant()
     def saved_progress_loses_no_event(self) -> None:
         scheduler = self.scheduler
-        changed, _ = scheduler.changes()
+        changed = scheduler.changed_deferrals
         self.rows = (self.rows - changed) | set(filter(scheduler.is_deferred, changed))
         scheduler.mark_saved()
 

@@ -85,7 +85,7 @@ class WaitingRows:
         """Return a position through which the consumer has passed every event. The saved cursor can be behind it."""
         if not self.saved.deferred:
             return self._row.cursor
-        read_through = max(self._row.read_through or 0, self._row.cursor)
+        read_through = self._row.last_read
         unpassed = (position - 1 for position in self.first_deferred if position not in self._passed)
         # If the first rows are all those of resends, any event after the cursor may be waiting.
         has_more = len(self.first_deferred) == COUNTED_MAX
@@ -139,7 +139,7 @@ def failures_max(reader: _store.Reader) -> int | None:
     for stored in _store.scan_all(reader, _store.CURSORS):
         with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
             row = _store.decode_row(stored, CursorRow)
-            if row.waiting is not None and row.cursor < (row.read_through or 0):
+            if row.waiting is not None and row.cursor < row.last_read:
                 retried += row.waiting.failed
     return COUNTED_MAX if retried > COUNTED_MAX else None
 

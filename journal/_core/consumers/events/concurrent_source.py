@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from journal import _store
 from journal._core import requests
 from journal._core.consumers.events.effect_calls import ConsumerEvent
@@ -21,6 +23,19 @@ class ConcurrentSource(JournalSource):
         super().__init__(ctx, hooks, options, ConsumerEffects(ctx, options.on_orphaned, consumer), consumer=consumer)
         self._retried = RetriedEffects(ctx, options.on_orphaned, consumer)
 
+    @property
+    def position(self) -> int:
+        """The end of what was read. Any number of other records may follow the last event."""
+        return max(self.last_read, self._read_through)
+
+    def jump(self, position: int) -> None:
+        """Let the next search start after an event that this one has not returned."""
+        self.last_read = position
+
+    def seek_again(self, through: int, check: Callable[[_store.Reader], object]) -> requests.Steps[None]:
+        """Add the events after `position`, up to `through`. `check` is a read that shares the round trip."""
+        yield from self._search(self.position, through, check)
+
     def read_at(self, positions: list[int], reader: _store.Reader) -> list[ConsumerEvent]:
         """Return the events at some positions, unless they are gone. One that cannot be decoded has a `failure`."""
         operations: list[ConsumerEvent] = []
@@ -35,8 +50,10 @@ class ConcurrentSource(JournalSource):
         """Act like `read_at` for an event that is about to start, which also needs its unfinished effects."""
         if self._ctx.store.is_restored:  # The last search may be older than the confirmation.
             self._restore = _store.read_restored(reader)
-        for operation in self.read_at([position], reader):
-            keys = self._retried.read(self._options.stream, position, reader.head(), reader)
-            operation.unfinished = keys_of(operation.committed, keys)
-            return operation
-        return None
+        found = self.read_at([position], reader)
+        if not found:
+            return None
+        operation = found[0]
+        keys = self._retried.read(self._options.stream, position, reader.head(), reader)
+        operation.unfinished = keys_of(operation.committed, keys)
+        return operation

@@ -25,8 +25,8 @@ from journal.values import Committed
 from recovery.source import WalkOptions
 
 
-class RetrySource(JournalSource):
-    """Reads a skipped event for its retry, which does not move the cursor."""
+class CursorSource(JournalSource):
+    """Honours the delays that were saved with a cursor. By itself it does not move the cursor, as suits a resend."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class RetrySource(JournalSource):
         return operations
 
 
-class RoundSource(RetrySource):
+class RoundSource(CursorSource):
     """Reads the events that the consumer has not passed, and advances the cursor."""
 
     def note_last(self, operation: ConsumerEvent) -> None:
