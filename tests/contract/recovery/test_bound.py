@@ -49,6 +49,10 @@ class Bank:
     def recover(self) -> None:
         self.j.recover("bank", intents=self._intents, start="beginning")
 
+    def are_charges_uncertain(self) -> bool:
+        records = [self.j.record(f"{customer} charge") for customer in CUSTOMERS]
+        return all(record is not None and record.phase == "uncertain" for record in records)
+
     def accept_charges(self) -> None:
         for customer in CUSTOMERS:
             self.admin.resolve(f"{customer} charge", Accepted(None), **BY)
@@ -83,6 +87,7 @@ def test_resend_starts_at_the_bound_if_an_event_in_doubt_waits_for_it(bank: Bank
 
     with bank.consumer():
         wait_until(lambda: {f"{customer} deposit" for customer in CUSTOMERS} <= set(bank.sent))
+        wait_until(bank.are_charges_uncertain)  # Until then, an answer would race with the consumer's record.
         assert "fay charge" not in bank.sent
         bank.accept_charges()
         bank.wait_for(last)

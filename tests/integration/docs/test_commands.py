@@ -25,7 +25,7 @@ ALTERNATIVES = {
     "cancel": [["job_id", "--all"]],
     "erase": [["job_id", "--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
-    "skip": [["position", "--all"]],
+    "skip": [["position", "--all", "--stream"]],
     "cursor": [["--to", "--delete"]],
     "store confirm-restored": [["--without-logs", "--logs"]],
     "store restore": [["path", "--mark"]],
@@ -136,7 +136,7 @@ class Incident(Collector):
         """Cause the situation that a command is meant for."""
         if name in ("skip", "cursor") or "--consumer" in wanted:
             self._fail_consumer()
-            if "--dismiss" in wanted:
+            if wanted & {"--dismiss", "--resend"}:
                 self.admin.skip_event("receipts", self.values["position"], actor="ann", reason="blocked")
             if "--dismiss" in wanted and "--all" in wanted:  # This selects no event that was only skipped.
                 (key,) = (each.key for cursor in self.admin.status().cursors for each in cursor.skipped if each.key)
