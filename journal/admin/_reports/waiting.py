@@ -159,6 +159,8 @@ def describe_waiting(status: CursorStatus) -> str:
     unread = "It has read all events."
     if status.unread_seconds:
         unread = f"Its first unread event is {format_duration(int(status.unread_seconds * 1e9))} old."
-    probing = " Many have failed in a row, so it tries new events one at a time." if status.is_probing else ""
-    counts = f"{format_count(status.blocked_groups, 'stream')}, with {format_count(status.deferred_events, 'event')}"
-    return f"Waiting after a failure: {counts}. {unread}{probing}"
+    probing = ""
+    if status.is_probing and not status.is_at_bound:
+        probing = " Many have failed in a row, so it tries new events one at a time."
+    streams, events = format_count(status.blocked_groups, "stream"), format_count(status.deferred_events, "event")
+    return f"Waiting after a failure: {streams}, and {events} in all. {unread}{probing}"

@@ -107,16 +107,29 @@ def test_events_in_doubt_are_reached_after_their_groups_were_merged(bank: Bank) 
     assert bank.sent[-3:] == ["eve charge", "eve refund", "fay charge"]
 
 
-def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank) -> None:
+def test_other_resends_wait_at_the_bound(bank: Bank) -> None:
+    with bank.consumer():
+        bank.wait_for(bank.append("eve deposit", DeclinedError()))
+        for customer in CUSTOMERS:
+            bank.lose_reply(f"{customer} charge")
+
+        bank.admin.resolve("eve deposit", NotPerformed("declined"), resend=True, **BY)
+        wait_until(lambda: bank.admin.status().cursors[0].deferred_events == len(CUSTOMERS) + 1)
+
+    assert "eve deposit" not in bank.sent
+
+
+@pytest.mark.parametrize("error", [TimeoutError(), NotPerformed("frozen")], ids=["in doubt", "not performed"])
+def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, error: Exception) -> None:
     positions = [bank.append(f"{customer} charge", NotPerformed("frozen")) for customer in CUSTOMERS]
     for position in positions:
         bank.recover()
         bank.admin.skip_event("bank", position, **BY)
     for customer, position in reversed(list(zip(CUSTOMERS, positions, strict=True))):  # None waits for an earlier one.
-        bank.errors[f"{customer} charge"] = TimeoutError()
+        bank.errors[f"{customer} charge"] = error
         bank.admin.retry_consumer("bank", skipped=position, **BY)
         bank.recover()
 
     with bank.consumer():
         wait_until(lambda: len(bank.admin.status().cursors[0].waiting) == len(CUSTOMERS))
-        assert bank.admin.status().cursors[0].is_at_bound
+        assert bank.admin.status().cursors[0].is_at_bound == isinstance(error, TimeoutError)

@@ -194,6 +194,21 @@ def test_waiting_event_is_not_overtaken_if_a_release_cannot_order_it(payroll: Pa
     assert payroll.paid == ["ann 1", "ann 2"]
 
 
+def test_event_whose_order_is_found_later_waits_for_its_stream(payroll: Payroll) -> None:
+    def ordered_by(event: Committed) -> str:
+        if event.op_id == "ann 2" and not payroll.failures("ann 2"):
+            raise KeyError("employer")
+        return event.stream
+
+    payroll.freeze("ann 1")
+    payroll.add("ann 1", "ann 2", "bob 1")
+
+    with payroll.consumer(ordered_by=ordered_by, retry=QUICK):
+        payroll.wait_for("bob 1")
+
+    assert payroll.paid == ["bob 1"]
+
+
 def test_event_without_work_or_order_is_asked_again_while_another_stream_stays_blocked(payroll: Payroll) -> None:
     def intents(event: Committed) -> Iterable[Intent]:
         planned = payroll.intents(event)
@@ -258,6 +273,24 @@ def test_effect_that_can_be_repeated_for_ever_is_never_in_doubt(payroll: Payroll
 
     with with_mails_between(payroll, 6):
         assert len(payroll.paid) == 6
+
+
+def test_effect_is_in_doubt_although_another_of_its_event_can_be_repeated_for_ever(payroll: Payroll) -> None:
+    def intents(event: Committed) -> Iterable[Intent]:
+        return [Intent(f"{event.op_id} notice", str, idempotent="forever"), *payroll.intents(event)]
+
+    with with_mails_between(payroll, 4, intents=intents):
+        assert payroll.admin.status().cursors[0].is_at_bound
+
+
+def test_uncertain_effect_is_in_doubt_although_a_release_declares_it_repeatable(payroll: Payroll) -> None:
+    for number in range(4):
+        with pytest.raises(errors.EffectUnresolvedError):
+            payroll.j.effect(f"card{number} 1", run=Stub(TimeoutError()))
+    payroll.options = {"idempotent": "forever"}
+
+    with with_mails_between(payroll, 4):
+        assert payroll.admin.status().cursors[0].is_at_bound
 
 
 def test_effect_that_did_not_happen_is_not_in_doubt(payroll: Payroll) -> None:

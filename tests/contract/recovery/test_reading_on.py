@@ -9,7 +9,7 @@ import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal._core.consumers.concurrent import coordinator
-from journal._core.consumers.events.source import JournalSource
+from journal._core.consumers.events.concurrent_source import ConcurrentSource
 from journal._core.consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
 from recovery.halts import Halts
@@ -252,14 +252,14 @@ def test_events_that_were_read_finish_before_a_failed_read_is_reported(
     refund = bank.append("ann refund")
     with bank.consumer():
         wait_until(lambda: "ann refund" in bank.read)
-        monkeypatch.setattr(JournalSource, step, failing := Stub(Boom()))
+        monkeypatch.setattr(ConcurrentSource, step, failing := Stub(Boom()))
         bank.append("ann fee")
         wait_until(lambda: failing.count)
         assert bank.log.named("consumer_failed") == []
         slow.open()
         wait_until(lambda: bank.log.named("consumer_failed"))
 
-    assert bank.sent[:2] == ["ann charge", "ann refund"]
+    assert (bank.sent[:2], failing.count) == (["ann charge", "ann refund"], 1)
     assert bank.j.cursor("bank") >= refund
 
 
@@ -298,6 +298,20 @@ def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeyp
         first.open()
         wait_until(lambda: "bob charge" in bank.sent)
         second.open()
+
+
+def test_reading_pauses_while_the_window_is_full(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 1)
+    bank.save_every(0.02)
+    slow = bank.hold("ann charge")
+    for request in ("ann charge", "ann refund", "bob charge"):
+        bank.append(request)
+
+    with bank.consumer(concurrency=2):
+        slow.wait_until_entered()
+        bank.give_it_time()
+        assert bank.read == ["ann charge", "ann refund"]
+        slow.open()
 
 
 def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:

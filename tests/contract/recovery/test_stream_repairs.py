@@ -18,7 +18,7 @@ ANN = [f"ann-{number}" for number in range(1, 6)]
 
 @pytest.fixture
 def tenants(open_journal: Callable[..., Journal], monkeypatch: pytest.MonkeyPatch) -> Tenants:
-    monkeypatch.setattr("journal.admin._actions.streams._ACTIONS_PER_COMMIT", 2)
+    monkeypatch.setattr("journal.admin._actions.streams.ROWS_PER_COMMIT", 2)
     return Tenants(open_journal())
 
 

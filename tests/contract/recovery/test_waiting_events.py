@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
 from journal._core.consumers.concurrent.saver import Saver
 from journal._core.consumers.progress import deferred
+from journal._core.consumers.repairs.known_actions import KnownActions
 from journal._core.log.cursors import cursor_key, read_row
 from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
 from journal._store import encode, scan_all
@@ -19,7 +21,7 @@ from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.races import Races
 from tests.support.rows import commit
 from tests.support.stubs import Clock, RecordingLogger, Stub, raising
-from tests.support.threads import wait_until
+from tests.support.threads import BackgroundCall, wait_until
 
 READERS = ["recover", "one worker", "several workers"]
 
@@ -201,6 +203,97 @@ def test_cursor_that_is_replaced_reads_all_events_again(payroll: Payroll, change
         assert payroll.wait_for_failure("ann 1")["attempt"] == 1
 
     assert sorted(payroll.asked) == ["ann 1", "bob 1", "bob 2", "cat 1"]
+
+
+@pytest.mark.parametrize("change", ["save_cursor", "move"])
+def test_running_consumer_starts_again_if_its_cursor_is_replaced(payroll: Payroll, change: str) -> None:
+    payroll.add("cat 1")
+    payroll.block_ann()
+    payroll.freeze("ann 2")
+
+    with payroll.consumer():
+        payroll.wait_for_failure("ann 1")
+        payroll.freeze("dan")
+        payroll.add("dan 1")
+        payroll.wait_for_failure("dan 1")
+        if change == "save_cursor":
+            payroll.j.save_cursor("wages", payroll.j.cursor("wages"))
+        else:
+            payroll.admin.move_cursor("wages", payroll.positions["bob 1"], **BY)
+        payroll.wait_for_failure("dan 1", 2)
+
+    assert ("bob 2" in payroll.asked) == (change != "move")
+
+
+def test_cursor_that_is_moved_as_the_consumer_starts_passes_its_events(payroll: Payroll, races: Races) -> None:
+    payroll.block_ann()
+    payroll.bank.clear()
+    payroll.add("cat 1")
+    races.before(KnownActions, "read", lambda: payroll.admin.move_cursor("wages", payroll.positions["cat 1"], **BY))
+
+    with payroll.consumer():
+        payroll.catch_up()
+
+    assert payroll.asked == []
+
+
+def test_recover_frees_only_the_streams_whose_failures_it_has_passed(payroll: Payroll) -> None:
+    payroll.block_ann()
+    payroll.freeze("cat")
+    payroll.add("cat 1")
+
+    with payroll.consumer():
+        payroll.wait_for_failure("ann 1")
+        payroll.wait_for_failure("cat 1")
+        del payroll.bank["ann 1"]
+        payroll.recover()
+        payroll.start_counting()
+        payroll.add("ann 3")
+        payroll.wait_for("ann 3")
+        payroll.catch_up()
+
+    assert payroll.calls == ["ann 3"]
+
+
+def test_stop_saves_the_event_that_ends_last(payroll: Payroll) -> None:
+    payroll.block_ann()
+
+    with payroll.consumer():
+        control = payroll.j._ctx.consumers["wages"].control
+        payroll.bank["bob 3"] = partial(wait_until, control.is_stopping)
+        payroll.add("bob 3")
+        wait_until(lambda: "bob 3" in payroll.calls)
+
+    payroll.j.wait_for_cursor("wages", payroll.positions["bob 3"], 0, only=True)
+
+
+def test_stop_neither_fails_nor_passes_an_event_that_waits_for_another_caller(payroll: Payroll) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [*payroll.intents(event), payroll.intent(f"{event.stream} tax")]
+
+    other = Journal(payroll.j._handle)
+    slow = payroll.slow_down("elsewhere")
+    elsewhere = BackgroundCall(lambda: other.effect("ann 1", run=slow))
+    slow.wait_until_entered()
+    payroll.add("ann 1")
+
+    with payroll.consumer(intents=intents):
+        wait_until(lambda: payroll.asked)
+    slow.open()
+    elsewhere.result()
+
+    assert (payroll.failures(), payroll.j.cursor("wages")) == ([], 0)
+
+
+def test_start_does_not_read_a_waiting_event_that_was_skipped(payroll: Payroll) -> None:
+    payroll.block_ann()
+    payroll.admin.skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
+    ordered_by = Stub("all")
+
+    with payroll.consumer(ordered_by=ordered_by):
+        payroll.wait_for_failure("ann 1")
+
+    assert ordered_by.count == 1
 
 
 def test_forward_move_counts_and_skips_only_the_waiting_events(payroll: Payroll) -> None:
@@ -433,13 +526,27 @@ def test_resend_after_the_cursor_goes_before_the_waiting_events_of_its_stream(pa
 
 def test_queued_resend_of_an_unread_event_runs_in_its_place(payroll: Payroll) -> None:
     payroll.recover()
-    payroll.add("ann 1", "ann 2", "ann 3")
+    payroll.add("bob 1", "bob 2", "bob 3", "ann 1", "ann 2", "ann 3")
     payroll.admin.skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
     payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 2"], **BY)
 
     finish(payroll, "several workers")
 
-    assert (payroll.paid, last_action(payroll)) == (["ann 1", "ann 2", "ann 3"], "ran")
+    assert [wage for wage in payroll.paid if "ann" in wage] == ["ann 1", "ann 2", "ann 3"]
+    assert last_action(payroll) == "ran"
+
+
+def test_single_worker_keeps_new_events_behind_a_resend_that_several_workers_have_left(payroll: Payroll) -> None:
+    with payroll.consumer():
+        payroll.decline("ann 1")
+    payroll.freeze("ann 1")
+    payroll.resend("ann 1")
+    payroll.add("ann 2")
+
+    with payroll.consumer(concurrency=1):
+        wait_until(payroll.failures)
+
+    assert (payroll.paid, last_action(payroll)) == ([], "retry")
 
 
 # Other actions
@@ -465,6 +572,19 @@ def test_action_takes_effect_while_another_streams_call_hangs(payroll: Payroll, 
         hanging.open()
 
     assert payroll.paid == ([] if action == "skip" else ["ann 1"]) + ["ann 2", "bob 1"]
+
+
+def test_retry_that_is_requested_during_an_attempt_follows_that_attempt(payroll: Payroll) -> None:
+    payroll.block_ann()
+    slow = payroll.slow_down("ann 1", NotPerformed("the account is frozen"))
+
+    with payroll.consumer():
+        slow.wait_until_entered()
+        payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 1"], **BY)
+        payroll.catch_up()
+        slow.open()
+
+        assert payroll.wait_for_failure("ann 1", 2)["attempt"] == 3
 
 
 def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:

@@ -299,7 +299,7 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_pat
             Admin(j).retry_consumer("hooks", skipped=tenants.at["ann-1"], actor="eve", reason="look it up")
             wait_until(lambda: tenants.status().is_stuck, is_expensive=True)
             overview = " ".join(status(exit_code=1).split())
-            assert "1,000 streams, with 1,002 events" in overview
+            assert "1,000 streams, and 1,002 events in all" in overview
             assert "Event 'ann-1'" in overview
             assert ("bob" in overview, "bob" in status("--full", exit_code=1)) == (False, True)
             tenants.check_flowing()
@@ -333,7 +333,7 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
             assert "journal cursor" not in output
             preview = printed_command(output[output.index("To count") :], "skip")
-            assert "Without force, 1 event would be left out" in terminal.execute(preview, 0)
+            assert "Without force, that leaves out 1 event" in terminal.execute(preview, 0)
             assert "dismissed 1 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
             terminal.paste(output, "skip")
 
