@@ -287,6 +287,7 @@ def test_uncertain_effect_is_in_doubt_although_a_release_declares_it_repeatable(
     for number in range(4):
         with pytest.raises(errors.EffectUnresolvedError):
             payroll.j.effect(f"card{number} 1", run=Stub(TimeoutError()))
+        assert payroll.j.effect(f"card{number} 1", run=str).phase == "uncertain"
     payroll.options = {"idempotent": "forever"}
 
     with with_mails_between(payroll, 4):
