@@ -119,17 +119,18 @@ def test_other_resends_wait_at_the_bound(bank: Bank) -> None:
     assert "eve deposit" not in bank.sent
 
 
-@pytest.mark.parametrize("error", [TimeoutError(), NotPerformed("frozen")], ids=["in doubt", "not performed"])
-def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, error: Exception) -> None:
+@pytest.mark.parametrize("state", ["interrupted", "uncertain", "not performed"])
+def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, state: str) -> None:
     positions = [bank.append(f"{customer} charge", NotPerformed("frozen")) for customer in CUSTOMERS]
     for position in positions:
         bank.recover()
         bank.admin.skip_event("bank", position, **BY)
     for customer, position in reversed(list(zip(CUSTOMERS, positions, strict=True))):  # None waits for an earlier one.
-        bank.errors[f"{customer} charge"] = error
-        bank.admin.retry_consumer("bank", skipped=position, **BY)
-        bank.recover()
+        bank.errors[f"{customer} charge"] = NotPerformed("frozen") if state == "not performed" else TimeoutError()
+        for _ in range(2 if state == "uncertain" else 1):
+            bank.admin.retry_consumer("bank", skipped=position, **BY)
+            bank.recover()
 
     with bank.consumer():
         wait_until(lambda: len(bank.admin.status().cursors[0].waiting) == len(CUSTOMERS))
-        assert bank.admin.status().cursors[0].is_at_bound == isinstance(error, TimeoutError)
+        assert bank.admin.status().cursors[0].is_at_bound == (state != "not performed")

@@ -17,6 +17,7 @@ from journal._core.consumers.repairs.known_actions import KnownActions
 from journal._core.log.cursors import cursor_key, read_row
 from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
 from journal._store import encode, scan_all
+from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.races import Races
 from tests.support.rows import commit
@@ -267,7 +268,7 @@ def test_stop_saves_the_event_that_ends_last(payroll: Payroll) -> None:
     payroll.j.wait_for_cursor("wages", payroll.positions["bob 3"], 0, only=True)
 
 
-def test_stop_neither_fails_nor_passes_an_event_that_waits_for_another_caller(payroll: Payroll) -> None:
+def test_stop_neither_fails_nor_passes_the_events_that_it_interrupts(payroll: Payroll, races: Races) -> None:
     def intents(event: Committed) -> list[Intent]:
         return [*payroll.intents(event), payroll.intent(f"{event.stream} tax")]
 
@@ -275,10 +276,12 @@ def test_stop_neither_fails_nor_passes_an_event_that_waits_for_another_caller(pa
     slow = payroll.slow_down("elsewhere")
     elsewhere = BackgroundCall(lambda: other.effect("ann 1", run=slow))
     slow.wait_until_entered()
-    payroll.add("ann 1")
+    later = payroll.slow_down("bob 1")
+    races.after(Halts, "add", later.open)
+    payroll.add("ann 1", "bob 1")
 
     with payroll.consumer(intents=intents):
-        wait_until(lambda: payroll.asked)
+        later.wait_until_entered()
     slow.open()
     elsewhere.result()
 
@@ -585,6 +588,20 @@ def test_retry_that_is_requested_during_an_attempt_follows_that_attempt(payroll:
         slow.open()
 
         assert payroll.wait_for_failure("ann 1", 2)["attempt"] == 3
+
+
+def test_answered_event_without_an_order_starts_only_once(payroll: Payroll) -> None:
+    payroll.freeze("ann 1", error=TimeoutError())
+    payroll.add("ann 1")
+
+    with payroll.consumer(ordered_by=None):
+        payroll.wait_for_failure("ann 1")
+        payroll.bank.clear()
+        payroll.admin.resolve("ann 1", NotPerformed("it was not paid"), **BY)
+        payroll.wait_for("ann 1")
+        payroll.catch_up()
+
+    assert payroll.asked == ["ann 1", "ann 1"]
 
 
 def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:
