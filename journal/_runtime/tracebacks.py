@@ -38,5 +38,5 @@ def trim_traceback(error: Exception) -> None:
         is_bad_argument = isinstance(error, TypeError | ValueError) and module in _ARGUMENT_CHECKS
         is_mistake = is_bad_argument or isinstance(error, _INPUT_ERRORS)
         if is_mistake and entry.tb_next is None:
-            error.__traceback__ = entry
+            error.with_traceback(entry)
         entry = entry.tb_next

@@ -7,6 +7,7 @@ shadowing                detects an application's module that is also called `re
 sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
 variables                sets a context variable for a block
+contexts                 context managers that leave an application's exception unchanged
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
 exports                  shows public names under the module from which programs import them

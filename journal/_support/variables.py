@@ -6,10 +6,11 @@ import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
 
+from journal._support.contexts import context_manager
 from journal._support.generics import T
 
 
-@contextlib.contextmanager
+@context_manager
 def setting(variable: ContextVar[T], value: T) -> Iterator[None]:
     """Set a context variable until the block ends. The block may be in a coroutine."""
     token = variable.set(value)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import dataclasses
 import inspect
 import itertools
 import socket
@@ -224,12 +225,17 @@ def declare(app: App, client: Any, database: Database, *, begins: bool = False) 
     return pay
 
 
+@dataclasses.dataclass(frozen=True)
+class OverdrawnError(Exception):
+    """`contextlib.contextmanager` would replace a frozen exception."""
+
+
 @each_client
 def test_failure_before_or_after_the_commit_leaves_one_change(app: App, client: Any, database: Database) -> None:
     pay = declare(app, client, database)
 
-    with pytest.raises(Boom):
-        pay(1, Stub(Boom()))
+    with pytest.raises(OverdrawnError):
+        pay(1, Stub(OverdrawnError()))
     assert database.payments() == 0
     with pytest.raises(Boom):
         pay(1, lambda: {"first": None}, Stub(Boom()))

@@ -2,7 +2,9 @@
 
 import pathlib
 import shutil
+import socket
 
+import httpx
 import pytest
 
 import journal
@@ -12,6 +14,14 @@ from tests.integration.docs.processes import WAIT_SECONDS, python, read_message,
 from tests.support.threads import wait_until
 
 GUNICORN = ["-m", "gunicorn", "wsgiref.simple_server:demo_app", "--bind", "127.0.0.1:0", "--no-control-socket"]
+
+PROCESS_ID_APP = """
+import os
+
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return [str(os.getpid()).encode()]
+"""
 
 # The guides only mention `follow`. This server sends its events to a browser.
 FEED = """
@@ -107,6 +117,23 @@ def test_worker_finishes_its_running_effect_on_sigterm() -> None:
 
         assert worker.wait(WAIT_SECONDS) == 0
         assert [effect.phase for effect in j.effects()] == ["accepted"]
+
+
+def test_worker_whose_consumer_has_ended_is_replaced() -> None:
+    pathlib.Path("web.py").write_text(PROCESS_ID_APP, encoding="utf-8")
+
+    with journal.open("disk1/bank.journal") as j, socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        command = ["-m", "gunicorn", "web:app", "--bind", f"fd://{listener.fileno()}", "--no-control-socket"]
+        with python(*command, pass_fds=(listener.fileno(),)) as server:
+            try:
+                only_worker = httpx.get(url, timeout=WAIT_SECONDS).text
+                j.delete_cursor("receipts")
+                wait_until(lambda: httpx.get(url, timeout=WAIT_SECONDS).text != only_worker, is_expensive=True)
+                j.wait_for_cursor("receipts", j.append("ann", {"cents": 5}, op_id="1").position)
+            finally:
+                server.terminate()
+                server.wait(WAIT_SECONDS)
 
 
 def test_worker_starts_and_retries_an_event_that_intents_rejects() -> None:

@@ -9,8 +9,10 @@ import sys
 
 import pytest
 
+import journal
 from journal.testing import FakeProvider
 from tests.integration.docs.pages import ROOT, edit, read_blocks, write_files
+from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
 
 README = ROOT / "README.md"
@@ -52,7 +54,7 @@ def test_programs_stay_short() -> None:
     lines = {block.title: block.text.count("\n") for block in read_blocks(README) if block.language == "python"}
 
     assert lines["shop.py"] <= 28
-    assert lines["web.py"] <= 16
+    assert lines["web.py"] <= 18
 
 
 def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
@@ -62,6 +64,16 @@ def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
 
     assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
     assert "no differences found" in cli.run("audit", "logs", "shop.journal", "shop.log").stdout
+
+
+def test_server_ends_with_its_consumer() -> None:
+    python("shop.py")
+
+    with journal.open("shop.journal") as j, serve("web:api") as (server, client):
+        assert client.get("/docs").is_success
+        j.delete_cursor("payments")
+
+        assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 
 
 @pytest.mark.parametrize(

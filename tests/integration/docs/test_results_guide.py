@@ -58,7 +58,7 @@ def test_machine_is_destroyed_after_its_order_was_forgotten(
 
 @pytest.mark.parametrize("is_dismissed", [False, True])
 def test_cancellation_of_a_refused_order_does_nothing(j: journal.Journal, is_dismissed: bool) -> None:
-    edit("orders.py", "returns=", "permanent=OSError, returns=")
+    edit("orders.py", "create, returns=", "create, permanent=OSError, returns=")
     Path("down").touch()
     assert recover(j).failed_permanently == 1
     if is_dismissed:
@@ -70,12 +70,29 @@ def test_cancellation_of_a_refused_order_does_nothing(j: journal.Journal, is_dis
     assert (settled.ran, settled.stopped) == (0, None)
 
 
+def test_cancellation_waits_if_the_refusal_has_followed_a_timeout(j: journal.Journal) -> None:
+    edit("orders.py", "create, returns=", "create, permanent=FileExistsError, returns=")
+    edit("cloud.py", "raise OSError", "raise next(ERRORS)")
+    edit(
+        "cloud.py",
+        "class Machine",
+        "ERRORS = iter([TimeoutError(), FileExistsError('the name is taken')])\nclass Machine",
+    )
+    Path("down").touch()
+    recover(j)
+    assert recover(j).failed_permanently == 1
+    j.append("7", "cancelled", op_id="cancellation")
+
+    with pytest.raises(journal.EffectUnresolvedError, match="may have succeeded"):
+        recover(j)
+
+
 def test_cancellation_waits_for_a_skipped_order(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
     Path("down").touch()
     j.append("7", "cancelled", op_id="cancellation")
     recover(j)
     Admin(j).skip_event("machines", 1, force=True, actor="ann", reason="down")
-    with pytest.raises(RuntimeError, match="not known to exist"):
+    with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
 
     Path("down").unlink()
@@ -90,7 +107,7 @@ def test_uncertain_machine_is_not_published(j: journal.Journal) -> None:
     Path("down").touch()
     recover(j)
 
-    with pytest.raises(RuntimeError, match="not known to exist"):
+    with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
 
 

@@ -77,6 +77,8 @@ def infer_results(j: Journal) -> None:
     assert_type(j.run_effect("mail-7", charge, idempotent="forever", not_performed=(KeyError, OSError)), str)
     assert_type(j.run_effect("mail-7", lambda: {"number": "7"}, returns=Receipt), Receipt)
     assert_type(j.run_effect("mail-7", charge, retry_failed=lambda record: record.attempts < 3), str)
+    assert_type(j.result("charge-7", returns=Receipt), Receipt)
+    assert_type(j.result("charge-7", returns=list[Receipt]), list[Receipt])
     assert_type(j.step("plan-7", lambda: 7), int)
     assert_type(j.step("plan-7", lambda: "7", returns=int), int)
 
@@ -90,6 +92,7 @@ async def infer_when_awaited(a: AsyncJournal) -> None:
     assert_type(await a.run_effect("mail-7", charge, returns=Receipt), Receipt)
     assert_type(await a.step("plan-7", charge_async), Receipt)
     assert_type(await a.step("plan-7", charge), str)
+    assert_type(await a.result("charge-7", returns=Receipt), Receipt)
     assert_type(await a.record("plan-7"), EffectRecord | None)
 
 

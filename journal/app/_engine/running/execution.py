@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -21,6 +20,7 @@ from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallKind, CallRecord, JobRecord, ParkReason, RestoredRow, WaitReason
 from journal._store import Row
 from journal._support import marks, redaction
+from journal._support.contexts import context_manager
 from journal._support.generics import T
 from journal.app._engine.changes import endings
 from journal.app._engine.changes.endings import Ending
@@ -240,7 +240,7 @@ class Execution:
         open_call.wake()
         return True
 
-    @contextlib.contextmanager
+    @context_manager
     def overdue_after(self, seconds: float) -> Iterator[None]:
         """Let the job count as overdue if the `with` block takes longer than `seconds`."""
         token = object()

@@ -1,0 +1,70 @@
+"""`Journal.result`: the value that an effect has returned, or the reason why there is none."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from journal._codec.keys import encode_key
+from journal._codec.payloads import TypeMismatchError
+from journal._core.effects import ledger
+from journal._core.effects.calls import unreadable_result
+from journal._core.effects.reading import read_late_events
+from journal._core.effects.restore import logged_effects
+from journal._core.effects.steps import step_row_keys
+from journal._core.requests import Context, Read, Steps
+from journal._format.records import ACCEPTED, VIA_RESOLVE
+from journal._store import Reader, read_restored
+from journal.errors import EffectPrunedError, EffectUnresolvedError, Key
+
+_IS_STEP: Final = "this is the key of a step; read its result with step_result()"
+_IS_UNKNOWN: Final = (
+    "it has no record, so it has not run yet, or it was cleared, forgotten or lost in a restore; "
+    "check the key, and whether its event was skipped"
+)
+_IS_UNFINISHED: Final = "it has no result, and may have happened or may still happen; let it finish, or resolve it"
+_IS_IN_DOUBT: Final = (
+    "it was refused, but another attempt may have succeeded; check the provider's records, and resolve it if one did"
+)
+
+
+def result(ctx: Context, key: Key, returns: object) -> Steps[Any]:
+    """Return the result of an effect that has happened, or raise. See `Journal.result`."""
+    codec = ctx.codec.of(returns, "returns")
+    state = yield from Read(partial(_read_accepted, key, encode_key(key)))
+    if not state.record.proof:  # It was erased.
+        raise EffectPrunedError(key, state.position)
+    try:
+        return codec.load(state.record.proof)
+    except (TypeMismatchError, msgspec.DecodeError) as error:
+        is_resolved = state.record.via is VIA_RESOLVE
+        raise unreadable_result(key, codec, state.position, error, is_resolved=is_resolved) from error
+
+
+def _read_accepted(key: Key, encoded_key: bytes, reader: Reader) -> ledger.State:
+    """Return an effect's state if it is accepted, and otherwise raise."""
+    state = ledger.read_state(reader, encoded_key)
+    if state is None or ledger.phase_of(state) == "none":
+        is_step = any(reader.get(step_row_keys(encoded_key)))
+        raise EffectUnresolvedError(key, "no-result", advice=_IS_STEP if is_step else _IS_UNKNOWN)
+    if state.record.phase is ACCEPTED:
+        return state
+
+    record, error = ledger.record_of(state), state.record.error
+    if not ledger.is_permanent(state.record):  # A retry can follow any other failure, even an operator's.
+        raise EffectUnresolvedError(key, "no-result", record, error, _IS_UNFINISHED)
+    restore = read_restored(reader)
+    if restore is not None and not restore.confirmed_at:  # The backup may lack an operator's resend.
+        raise EffectUnresolvedError(key, "restored", record)
+    if _may_have_succeeded(reader, key, state):
+        raise EffectUnresolvedError(key, "no-result", record, error, _IS_IN_DOUBT)
+    raise ledger.failed_error(key, state)
+
+
+def _may_have_succeeded(reader: Reader, key: Key, refused: ledger.State) -> bool:
+    """Return whether an attempt other than the refused one may have happened."""
+    has_lost_attempt = logged_effects.read_row(reader, key) is not None
+    late_outcomes = [row.record.reason for row in read_late_events(reader, refused.record.key)]
+    return refused.record.may_have_happened or has_lost_attempt or ACCEPTED.label in late_outcomes

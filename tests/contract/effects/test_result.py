@@ -1,0 +1,196 @@
+"""`result` returns the value of an effect that has happened, and calls only a certain refusal a failure."""
+
+import contextlib
+import logging
+from collections.abc import Callable, Iterator
+from datetime import timedelta
+from pathlib import Path
+
+import msgspec
+import pytest
+
+import journal
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed
+from journal.admin import Admin
+from journal.errors import EffectPrunedError
+from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
+from tests.support.stubs import Clock, Stub
+
+Open = Callable[..., Journal]
+Step = Callable[[Journal], object]
+
+
+class Machine(msgspec.Struct):
+    id: str
+
+
+class NameTakenError(Exception):
+    pass
+
+
+def create(j: Journal, answer: object) -> None:
+    with contextlib.suppress(TimeoutError, NotPerformed, EffectFailedError):
+        j.run_effect("k", Stub(answer), permanent=NameTakenError, retry_failed=True)
+
+
+def succeed(j: Journal) -> None:
+    create(j, {"id": "vm-7"})
+
+
+def refuse(j: Journal) -> None:
+    create(j, NameTakenError())
+
+
+def time_out(j: Journal) -> None:
+    create(j, TimeoutError())
+
+
+def fail_to_connect(j: Journal) -> None:
+    create(j, NotPerformed("no connection"))
+
+
+def deny(j: Journal) -> None:
+    j.resolve("k", NotPerformed("no"), expected_position=j.history("k")[-1].position, reason="checked")
+
+
+def test_result_has_the_requested_type(j: Journal) -> None:
+    succeed(j)
+    accept(j, "mail", None)
+
+    assert j.result("k", returns=Machine) == Machine("vm-7")
+    assert j.result("k") == {"id": "vm-7"}
+    assert j.result("mail") is None
+
+
+def test_operators_result_of_another_type_raises_type_error(j: Journal) -> None:
+    leave_uncertain(j, "k")
+    j.resolve("k", Accepted("vm-7"), expected_position=j.history("k")[-1].position, reason="checked")
+
+    with pytest.raises(TypeError, match="resolve it again"):
+        j.result("k", returns=Machine)
+
+
+def test_certain_refusal_raises_failed_error(j: Journal) -> None:
+    fail_to_connect(j)
+    refuse(j)
+
+    with pytest.raises(EffectFailedError) as caught:
+        j.result("k")
+
+    assert caught.value.error_type == "NameTakenError"
+
+
+WITHOUT_RESULT: dict[str, list[Step]] = {
+    "unknown": [],
+    "cleared": [succeed, lambda j: j.clear_effect("k", reason="again")],
+    "open": [lambda j: leave_open(j, "k")],
+    "uncertain": [lambda j: leave_uncertain(j, "k")],
+    "not-performed": [lambda j: leave_failed(j, "k")],
+    "timed-out": [time_out],
+    "refused-in-doubt": [time_out, refuse],
+    "denied": [time_out, deny],
+    "refused-and-denied": [refuse, deny],
+}
+
+
+@pytest.mark.parametrize("state", WITHOUT_RESULT)
+def test_effect_that_may_have_happened_or_may_still_happen_is_unresolved(j: Journal, state: str) -> None:
+    for step in WITHOUT_RESULT[state]:
+        step(j)
+
+    with pytest.raises(EffectUnresolvedError) as caught:
+        j.result("k")
+
+    assert (caught.value.reason, caught.value.record) == ("no-result", j.record("k"))
+
+
+def test_error_for_a_step_names_step_result(j: Journal) -> None:
+    j.step("k", lambda: 7)
+
+    with pytest.raises(EffectUnresolvedError, match="step_result"):
+        j.result("k")
+
+
+def test_forgotten_effect_is_unresolved(j: Journal, clock: Clock) -> None:
+    j.append("orders", {}, op_id="7")
+    [event] = j.read()
+    key = event.effect_key("create")
+    j.recover("machines", intents=lambda _: [Intent(key, Stub("vm-7"), idempotent="forever")], start="beginning")
+    assert j.result(key) == "vm-7"
+    clock.advance(91 * 86_400 * 10**9)
+    j.forget_events("", older_than=timedelta(days=90))
+
+    with pytest.raises(EffectUnresolvedError, match="forgotten"):
+        j.result(key)
+
+
+def test_pruned_result_raises_pruned_error(j: Journal) -> None:
+    succeed(j)
+    j.prune_effects(settled_before=2**62)
+
+    with pytest.raises(EffectPrunedError):
+        j.result("k")
+
+
+def test_erased_result_raises_pruned_error(open_journal: Open, path: Path) -> None:
+    with journal.open(path) as j:
+        succeed(j)
+        Admin(j).erase_effect("k", actor="ann", reason="a request")
+
+    with pytest.raises(EffectPrunedError):
+        open_journal().result("k")
+
+
+Restore = Callable[[list[Step], list[Step]], Journal]
+
+
+@pytest.fixture
+def restore(open_journal: Open, path: Path, tmp_path: Path) -> Iterator[Restore]:
+    """Return a function that restores a backup with the `saved` steps, and without the `lost` ones."""
+    logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
+
+    def lose(saved: list[Step], lost: list[Step]) -> Journal:
+        with journal.open(tmp_path / "original", logger=logger) as j:
+            j.append("orders", {}, op_id="7")
+            for step in [*saved, lambda j: j.backup(tmp_path / "backup"), *lost]:
+                step(j)
+        journal.restore(tmp_path / "backup", path)
+        return open_journal()
+
+    with contextlib.closing(logging.FileHandler(tmp_path / "old.log")) as handler:
+        logger.addHandler(handler)
+        yield lose
+
+
+def test_refusal_in_a_backup_is_certain_only_after_the_confirmation(restore: Restore, tmp_path: Path) -> None:
+    j = restore([refuse], [])
+    with pytest.raises(EffectUnresolvedError) as caught:
+        j.result("k")
+    assert caught.value.reason == "restored"
+
+    j.confirm_restored(logs=[tmp_path / "old.log"])
+
+    with pytest.raises(EffectFailedError):
+        j.result("k")
+
+
+@pytest.mark.parametrize(
+    "saved, lost, error",
+    [
+        ([refuse], [deny, succeed], EffectUnresolvedError),
+        ([], [time_out, refuse], EffectUnresolvedError),
+        ([time_out], [refuse], EffectUnresolvedError),
+        ([], [fail_to_connect, refuse], EffectFailedError),
+    ],
+    ids=["later-success", "logged-doubt", "saved-doubt", "no-doubt"],
+)
+def test_restored_refusal_is_certain_only_if_no_other_attempt_may_have_happened(
+    restore: Restore, tmp_path: Path, saved: list[Step], lost: list[Step], error: type[Exception]
+) -> None:
+    j = restore(saved, lost)
+    j.confirm_restored(logs=[tmp_path / "old.log"])
+    succeed(j)  # This sends nothing, and records a lost refusal again.
+    assert j.history("k")[-1].reason == "permanent"
+
+    with pytest.raises(error):
+        j.result("k")

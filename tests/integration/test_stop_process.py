@@ -1,0 +1,106 @@
+"""`stop_process=True` in a script. The tests of the guides cover uvicorn and gunicorn."""
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import journal
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+pytestmark = pytest.mark.not_on("win32", reason="a signal does not end a wait there")
+
+SCRIPT = """
+import sys, threading, time
+import journal
+
+is_charging, is_interrupted = threading.Event(), threading.Event()
+
+def charge():
+    is_charging.set()
+    is_interrupted.wait()
+    return "receipt"
+
+with (
+    journal.open(sys.argv[1]) as j,
+    j.consumer("payments", intents=lambda _: [journal.Intent("charge", charge, idempotent=False)]),
+    j.consumer("mail", intents=lambda _: [], stream="mail", stop_process=True),
+):
+    j.append("orders", {}, op_id="7")
+    is_charging.wait()
+    try:
+        j.delete_cursor("mail")
+        time.sleep(600)
+    finally:
+        is_interrupted.set()
+"""
+
+
+def test_script_is_interrupted_and_finishes_the_charge_of_another_consumer(tmp_path: Path) -> None:
+    script = subprocess.run(
+        [sys.executable, "-c", SCRIPT, tmp_path / "journal"],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+        check=False,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # A shell's background job ignores it.
+    )
+
+    assert "KeyboardInterrupt" in script.stderr
+    with journal.open(tmp_path / "journal") as j:
+        assert j.result("charge") == "receipt"
+
+
+@pytest.fixture
+def signals(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Collect the signals instead of sending them, because Python merges those that arrive together."""
+    sent: list[int] = []
+    monkeypatch.setattr("os.kill", lambda _, number: sent.append(number))
+    monkeypatch.setattr("signal.getsignal", lambda _: print)
+    return sent
+
+
+@pytest.mark.parametrize("stop_process, expected", [(True, [signal.SIGTERM]), (False, [])])
+def test_two_projections_that_end_send_at_most_one_signal(
+    signals: list[int], stop_process: bool, expected: list[int]
+) -> None:
+    def serve(j: journal.Journal) -> None:
+        with (
+            j.projection("sales", apply=len, checkpoint=lambda: 0, stop_process=stop_process) as sales,
+            j.projection("stock", apply=len, checkpoint=lambda: 0, stop_process=stop_process) as stock,
+        ):
+            j.delete_cursor("sales")
+            j.delete_cursor("stock")
+            wait_until(lambda: sales.done() and stock.done())
+
+    with journal.open(":memory:") as j, pytest.raises(ValueError, match="deleted while in use"):
+        serve(j)
+
+    assert signals == expected
+
+
+def test_consumer_that_fails_at_its_start_sends_no_signal(signals: list[int]) -> None:
+    with journal.open(":memory:") as j:
+        j.append("orders", {}, op_id="7")
+        with pytest.raises(ValueError, match="start"), j.consumer("mail", intents=lambda _: [], stop_process=True):
+            pass
+
+    assert signals == []
+
+
+def test_consumer_that_fails_while_its_block_ends_sends_no_signal(signals: list[int]) -> None:
+    pages = []
+
+    def apply(events: list[journal.Committed]) -> None:
+        pages.append(events)
+        wait_until(j._ctx.consumers["sales"].control.is_stopping)
+        raise SystemExit
+
+    with journal.open(":memory:") as j:
+        j.append("orders", {}, op_id="7")
+        with pytest.raises(SystemExit), j.projection("sales", apply=apply, checkpoint=lambda: 0, stop_process=True):
+            wait_until(lambda: pages)
+
+    assert signals == []
