@@ -428,13 +428,31 @@ def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, o
 
 @pytest.mark.parametrize(
     "option",
-    ["--dry-run", "--dryrun", "--actor=ann", "--dry_run", "-dry-run", "-h", "\N{EN DASH}dry-run", "\N{EM DASH}help"],
+    [
+        *["--dry-run", "--dryrun", "--actor=ann", "--dry_run", "-dry-run", "-h"],
+        *[
+            "\N{EN DASH}dry-run",
+            "\N{EM DASH}help",
+            "\N{EN DASH}dry\N{EN DASH}run",
+            "\N{MINUS SIGN}dry\N{MINUS SIGN}run",
+        ],
+    ],
 )
 def test_option_does_not_swallow_one_that_is_unknown_or_has_a_value(path: Path, option: str) -> None:
     found = run("skip", path, "payouts", "--all", "--dismiss", "--reason", option)
 
     assert found.exit_code == 2
     assert f"--reason needs a value before {option}" in found.stderr
+
+
+def test_option_with_dashes_is_an_id_only_after_two_hyphens(path: Path) -> None:
+    word = "\N{EN DASH}dry\N{EN DASH}run"
+
+    refused = run("cancel", path, "--reason", "mistake", word)
+
+    assert refused.exit_code == 2
+    assert "has a dash instead of a hyphen" in refused.stderr
+    assert "no effect has the key" in run("show", path, "--", word).stderr
 
 
 @pytest.mark.parametrize("reason", [["--reason", "-5"], ["--reason=-h"], ["--reason", "-see the ticket"]])

@@ -252,6 +252,7 @@ def test_known_duplicate_is_listed_until_it_is_acknowledged(collector: Collector
     key = shlex.quote(json.dumps(collector.duplicate("a")))
     assert '"ch-late"' in command("status", 1).stdout
     assert json.loads(command("effects --duplicates --json", 1).stdout)["result"] == "ch-late"
+    assert json.loads(command("effects --find ch-late --json").stdout)["proof"] == "ch-1"
 
     command("effects acknowledge a --name charge --reason refunded")
 

@@ -61,6 +61,15 @@ def test_unknown_command_never_suggests_a_destructive_one() -> None:
     assert "erase" not in result.stderr
 
 
+def test_help_lists_the_commands_of_jobs_last() -> None:
+    text = run("--help").stdout
+    before, last_panel = text.split("Jobs of an App")
+
+    listed = re.findall(r"^\W (\w+)  ", last_panel, re.MULTILINE)
+    assert listed == ["jobs", "cancel", "deliver", "worker", "check", "rebuild", "retire"]
+    assert before.index(" Act ") < before.index(" pause ") < before.index(" resume ") < before.index(" Maintain ")
+
+
 def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -> None:
     versions = {"effect-journal": "1.2.3"}
     monkeypatch.setattr(importlib.metadata, "version", versions.__getitem__)

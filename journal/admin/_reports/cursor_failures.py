@@ -8,6 +8,7 @@ from msgspec.structs import asdict, replace
 
 from journal import _store
 from journal._codec.keys import decode_key
+from journal._codec.text import format_second
 from journal._core.consumers.events import crashes
 from journal._core.effects import ledger
 from journal._core.log import cursors
@@ -24,7 +25,7 @@ STUCK_SECONDS: Final = 300
 _CRASH_ERROR: Final = "The effect has had several attempts, and a process has ended while running it."
 
 
-def with_failure(reader: _store.Reader, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
+def with_failure(reader: _store.Store, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
     if failure.key is None:
         return replace(status, error=failure.error, is_stuck=failure.is_stuck, reason="error")
     key = decode_key(failure.key)
@@ -39,7 +40,8 @@ def with_failure(reader: _store.Reader, status: CursorStatus, failure: records.C
         return replace(
             status, error="The effect is held after a restore.", is_stuck=failure.is_stuck, reason="restored"
         )
-    is_running = status.is_running or failure.reason == "in_flight"
+    # No process owns a cursor of `recover`, so only the effect shows that its next attempt is running.
+    is_running = status.is_running or failure.reason == "in_flight" or _is_being_attempted(reader, state)
     error = cause_of(reader, state, is_running=is_running) if state and record else None
     if error is None and state and state.record.phase is records.INTENT:  # A retry is running.
         error = error_before(reader, state)
@@ -50,6 +52,20 @@ def with_failure(reader: _store.Reader, status: CursorStatus, failure: records.C
         name = recorded_state(asdict(ledger.event_of(state)), is_found=ledger.is_found(state.record))
         return replace(status, error=error, is_stuck=True, key=key, reason="uncertain", advice=ADVICE[name])
     return replace(status, error=error, is_stuck=failure.is_stuck, key=key, reason=failure.reason)
+
+
+def _is_being_attempted(store: _store.Store, state: ledger.State | None) -> bool:
+    if state is None or state.record.phase is not records.INTENT:
+        return False
+    return store.owner_status(state.record.owner) is not None
+
+
+def describe_grace(status: CursorStatus, effects: list[records.StoredEffectEvent], now: int) -> str | None:
+    """Return the end of the grace period for which a cursor waits, as a sentence, or `None` if there is none."""
+    for entry in effects if status.reason == "unresolved" else ():
+        if ledger.is_in_grace(entry, now) and decode_key(entry.key) == status.key:
+            return f"The grace period ends at {format_second(ledger.ended_at(entry) + entry.grace)} UTC."
+    return None
 
 
 def _is_resolved(status: CursorStatus, failure: records.ConsumerFailure, record: EffectRecord | None) -> bool:

@@ -93,6 +93,12 @@ def recorded_state(fields: Mapping[str, Any], *, is_found: bool = False) -> str:
     return _BY_REASON.get((phase, fields["reason"])) or _BY_PHASE.get(phase, phase)
 
 
+def shown_via(fields: Mapping[str, Any]) -> str | None:
+    """Return how a record came about. An uncertain one has "reconcile" even without a lookup, so that is left out."""
+    via: str | None = fields.get("via")
+    return None if via == "reconcile" and fields["phase"] == "uncertain" else via
+
+
 def shown_reason(fields: Mapping[str, Any]) -> str | None:
     """Return a record's reason, unless it would read as a second name for the state."""
     is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), "found-after-refusal", "found-after-restore")

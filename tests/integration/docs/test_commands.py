@@ -115,6 +115,7 @@ class Incident(Collector):
             "--concurrency": 2,
             "--consumer": "receipts",
             "--error": "down",
+            "--find": "TR-1",
             "--handler": "collect",
             "--last": 10,
             "--limit": 1,
@@ -134,6 +135,8 @@ class Incident(Collector):
 
     def prepare(self, name: str, wanted: set[str]) -> None:
         """Cause the situation that a command is meant for."""
+        if "--find" in wanted:
+            self.app.journal.effect("transfer", run=lambda: "TR-1")
         if name in ("skip", "cursor") or "--consumer" in wanted:
             self._fail_consumer()
             if wanted & {"--dismiss", "--resend"}:

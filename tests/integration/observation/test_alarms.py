@@ -64,6 +64,70 @@ def metric(j: Journal, name: str, **labels: str) -> float | None:
     return registry.get_sample_value(name, {"path": j.path, **labels})
 
 
+@pytest.mark.parametrize(
+    "key_of, name",
+    [
+        (lambda order, action: ("orders", order, action), "orders charge"),
+        (lambda order, action: ("orders", order, action, 1), "orders charge"),
+        (lambda order, action: f"{order}-{action}", "order-* charge"),
+    ],
+    ids=["last", "middle", "string"],
+)
+def test_word_after_an_id_separates_refused_charges_from_mails(j: Journal, key_of: Any, name: str) -> None:
+    def intents(event: Committed) -> Iterator[Intent]:
+        yield Intent(key_of(event.op_id, "mail"), Stub(None), idempotent=False)
+        yield Intent(key_of(event.op_id, "charge"), Stub(RefusedError()), idempotent=False, permanent=RefusedError)
+
+    j.append_all("orders", [(f"order-{number}", number) for number in range(30)])
+    j.recover("orders", intents=intents)
+
+    assert Admin(j).status().refused_in_a_row == [name]
+    assert metric(j, "journal_effect_refused_in_a_row", effect=name) == 1
+
+
+def test_word_after_an_id_separates_the_groups_of_uncertain_effects(j: Journal) -> None:
+    def intents(event: Committed) -> Iterator[Intent]:
+        for action in ("charge", "mail"):
+            key = ("orders", event.op_id, action)
+            yield Intent(key, Stub(TimeoutError()), idempotent=False, on_uncertain="continue")
+
+    j.append_all("orders", [("order-1", 1), ("order-2", 2)])
+    while j.recover("orders", intents=intents).stopped:
+        pass
+
+    charge, mail, second_charge, second_mail = (each.group for each in Admin(j).attention())
+    assert charge == second_charge != mail == second_mail
+
+
+def test_refusals_count_together_if_the_word_after_an_id_is_a_customer(j: Journal) -> None:
+    def intents(event: Committed) -> Iterator[Intent]:
+        key = ("charge", event.op_id, event.data)
+        yield Intent(key, Stub(RefusedError()), idempotent=False, permanent=RefusedError)
+
+    j.append_all("orders", [(f"order-{number}", ["ann", "bob"][number % 2]) for number in range(10)])
+    j.recover("orders", intents=intents)
+
+    assert Admin(j).status().refused_in_a_row == ["charge"]
+
+
+def test_effect_of_an_app_is_named_without_its_arguments(tmp_path: Path) -> None:
+    with contextlib.closing(journal.App(tmp_path)) as app:
+
+        @app.effect(once_per=lambda order, currency: (order, currency), permanent=RefusedError)
+        def charge(order: str, currency: str) -> None:
+            raise RefusedError(order, currency)
+
+        @app.handler()
+        def sell_one(order: str) -> None:
+            charge(order, "eur")
+
+        for number in range(10):
+            sell_one.submit(f"order-{number}", id=f"order-{number}")
+        app.recover()
+
+        assert Admin(app.journal).status().refused_in_a_row == ["charge"]
+
+
 def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> None:
     sell(j, ["refused", "paid", *["refused"] * 9])
     assert not needs_operator(j)
