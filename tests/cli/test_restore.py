@@ -114,6 +114,23 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app:
     ]
 
 
+def test_dry_run_lists_a_pause_until_it_is_repeated(app: App) -> None:
+    j, admin = app.journal, Admin(app.journal)
+    for name in ("kept", "resumed", "lost", "repeated"):
+        j.recover(name, intents=lambda _: [], start="end")
+    admin.pause("consumer", "kept", **SIGNED)
+    admin.pause("consumer", "resumed", **SIGNED)
+    admin.resume("consumer", "resumed", **SIGNED)
+    j.append("ann", 1, op_id="1")
+    j.backup("copy")
+    admin.pause("consumer", "lost", **SIGNED)
+    admin.pause("consumer", "repeated", **SIGNED)
+    with journal.open("copy", logger=json_logger(LOG)) as restored:
+        Admin(restored).pause("consumer", "repeated", **SIGNED)
+
+    assert losses("consumer") == [("pause", "lost")]
+
+
 def test_dry_run_lists_the_work_of_jobs_first_and_marks_repeated_requests(app: App) -> None:
     def book(tx: journal.Transaction) -> None:
         tx.append("books", 1)

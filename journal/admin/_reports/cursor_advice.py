@@ -70,6 +70,7 @@ BOUND_ADVICE: Final = (
     "No new event of any stream starts, because too many effects may have happened. "
     "Fix the cause of their failures, or check the provider and resolve them."
 )
+PAUSED_ADVICE: Final = "It is paused, so no effect starts and no retry runs until you resume it."
 HELD_ADVICE: Final = "The retry of this event has failed, and later events wait for it. Retry or dismiss it."
 _CRASH_ADVICE: Final = "Find out what ends the process, such as a lack of memory in this effect, or skip the event."
 _DELAY_ADVICE: Final = "The provider has asked for a delay. A running consumer tries again when it ends."

@@ -70,6 +70,24 @@ def metric(j: journal.Journal, name: str, **labels: str) -> float | None:
     return registry.get_sample_value(name, {"path": j.path, "cursor": status_of(j).name, **labels})
 
 
+def test_pause_is_shown_and_ended_with_the_printed_command(receipts: Receipts, terminal: Terminal) -> None:
+    with receipts.running() as j:
+        wait_until_current(j)
+        name = status_of(j).name
+        terminal.execute(["pause", str(receipts.location), "--reason", "wrong text", "--", "consumer", name], 0)
+
+        output = terminal.status(receipts, 0)
+        assert "is paused" in output
+        assert "wrong text" in output
+        registry = CollectorRegistry()
+        registry.register(JournalCollector(j))
+        labels = {"path": j.path, "kind": "consumer", "name": name}
+        assert registry.get_sample_value("journal_pause_age_seconds", labels) is not None
+
+        terminal.paste(output, "resume")
+        assert not status_of(j).is_paused
+
+
 def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order("gone", "ann")
     with receipts.running() as j:

@@ -212,6 +212,17 @@ def test_only_a_refusal_proves_that_a_sent_request_was_not_performed(
     assert len(server.keys) == 1
 
 
+def test_status_alone_decides_if_the_body_is_not_read(app: App, server: Server) -> None:
+    def send() -> bool:
+        with httpx.Client(verify=TLS, trust_env=False) as client:
+            request = client.build_request("POST", server.url, content=b"order")
+            return http.send(client, request, read_body=False).is_closed
+
+    server.script = ["close in the body"]
+
+    assert app.journal.run_effect("order", send) is True
+
+
 def test_read_timeout_is_an_unknown_outcome(post: Post, server: Server) -> None:
     server.script = ["stay silent"]
 

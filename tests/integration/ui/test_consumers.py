@@ -350,6 +350,26 @@ def test_overview_reports_a_run_of_refusals_and_an_old_skip(page: Page, tmp_path
 
 
 @pytest.mark.needs("chromium")
+def test_consumer_is_paused_and_resumed(page: Page, tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        tenants = Tenants(j)
+        with tenants.running():
+            tenants.check_flowing()
+            page.goto(f"{client.base_url}consumer?name=hooks")
+            page.get_by_role("link", name="Pause").click()
+            submit(page, "Pause", "Paused")
+            tenants.append("ann-1")
+
+            expect(page.locator("main")).to_contain_text("Paused by ana")
+            page.goto(f"{client.base_url}consumer?name=hooks")
+            expect(page.locator("#heading .badge")).to_have_text("paused")
+            assert "ann-1" not in tenants.sent
+            page.get_by_role("link", name="Resume").click()
+            submit(page, "Resume", "Resumed")
+            wait_until(lambda: "ann-1" in tenants.sent)
+
+
+@pytest.mark.needs("chromium")
 def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(page: Page, tmp_path: Path) -> None:
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)

@@ -44,6 +44,11 @@ class KnownActions:
         self.fence = cursor_actions.action_key(self._name, index.count)
         return index.count > 0
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether an operator has paused the cursor."""
+        return self.index.pause is not None
+
     def read_last(self, position: int, reader: _store.Reader) -> ActionRow | None:
         """Return the last action on an event, if it is skipped or dismissed."""
         return cursor_actions.read_last(reader, self._name, position, {self._name: self.index})
