@@ -17,6 +17,8 @@ from pathlib import Path
 import pytest
 
 import journal
+from journal.admin import Admin
+from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python
 from tests.support import cli
@@ -25,7 +27,9 @@ from tests.support.threads import wait_until
 PAGE = ROOT / "docs/guides/webhooks.md"
 JOURNAL = "disk1/hooks.journal"
 BOMB_BYTES = 32 * 2**20
-CREATE_AND_PUBLISH, DELETE_AND_RESTORE = [block for block in read_blocks(PAGE) if block.language == "console"]
+CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND, DELETE_AND_RESTORE = [
+    block for block in read_blocks(PAGE) if block.language == "console"
+]
 
 
 class Endpoints(ThreadingHTTPServer):
@@ -40,12 +44,10 @@ class Endpoints(ThreadingHTTPServer):
         """Each function returns the whole response to one order, instead of the tenant's status."""
 
     def register(self, *tenants: str) -> None:
-        urls = {
-            tenant: f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN" for tenant in tenants
-        }
-        draft = Path("tenants.new")
-        draft.write_text(json.dumps(urls), encoding="utf-8")
-        draft.replace("tenants.json")
+        Path("tenants").mkdir(exist_ok=True)
+        for tenant in tenants:
+            url = f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN"
+            Path("tenants", tenant).write_text(url, encoding="utf-8")
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -81,9 +83,7 @@ def append(j: journal.Journal, tenant: str, order: str) -> journal.Committed:
 
 
 def wait_for_delivery(j: journal.Journal, event: journal.Committed) -> None:
-    name = event.stream.replace("hooks/", "deliver/")
-    wait_until(lambda: name in [saved.name for saved in j.cursors()])
-    j.wait_for_cursor(name, event.position, timeout=WAIT_SECONDS)
+    j.wait_for_cursor("deliver", event.position, timeout=WAIT_SECONDS, only=True)
 
 
 def outcome(j: journal.Journal, event: journal.Committed) -> tuple[str, int]:
@@ -117,7 +117,7 @@ def endpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpo
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     write_files(PAGE)
-    edit("sender.py", "maximum=300", "initial=0.02, maximum=0.02")
+    edit("sender.py", "maximum=900", "initial=0.02, maximum=0.02")
     # This has the same result as CREATE_AND_PUBLISH, without its three processes.
     Path("disk1").mkdir()
     Path("disk2/mirror").mkdir(parents=True)
@@ -142,7 +142,6 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
         wait_until(lambda: endpoints.accepted)
         wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().attempts)
         publish("bob", "order-3")
-        # The error is not shown while the next attempt is running.
         wait_until(lambda: "503 Service" in read_status(), is_expensive=True)
         stop(sender)
     assert endpoints.accepted == [("ann", "order-2")]
@@ -169,18 +168,17 @@ def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_until(lambda: endpoints.accepted)
-        j.delete_cursor("deliver/ann")
+        j.delete_cursor("deliver")
 
         assert sender.wait(WAIT_SECONDS) == 1
     assert "consumer_ended" in read_log()
 
 
-def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints: Endpoints) -> None:
+def test_webhook_that_was_given_up_is_forgotten_and_a_tenant_can_join_afterwards(endpoints: Endpoints) -> None:
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted and endpoints.keys["bob"])
         stop(sender)
-    # Shorten the periods. Only Bob's webhook expires, so that Cy's cannot on a slow machine.
-    edit("deliveries.py", "event.at / 1e9)", "event.at / 1e9, days=3 if '/bob/' in url else 0)")
+    edit("deliveries.py", "= 300", "= 1")
     edit("sender.py", "days=7", "milliseconds=1")
     edit("sender.py", "= 24 * 3600", "= 0")
 
@@ -188,8 +186,8 @@ def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints
         wait_until(lambda: j.floor("hooks/ann") and j.floor("hooks/bob"))
         assert list(j.effects()) == []
 
+        endpoints.register("cy")
         publish("cy", "order-3")
-        endpoints.register("ann", "bob", "cy")
         wait_until(lambda: j.floor("hooks/cy"))
         stop(sender)
 
@@ -197,7 +195,7 @@ def test_expired_webhook_is_forgotten_and_a_tenant_can_join_afterwards(endpoints
 
 
 def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -> None:
-    edit("deliveries.py", "days=3", "days=0")
+    edit("deliveries.py", "= 300", "= 3")
     throttled = [response(429, "Retry-After: 1"), response(200)]
     endpoints.answers = {"poisoned": lambda: response(500), "throttled": lambda: throttled.pop(0)}
 
@@ -209,6 +207,53 @@ def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -
         assert [outcome(j, event) for event in events] == [("failed", 3), ("accepted", 2), ("accepted", 1)]
 
 
+def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures(endpoints: Endpoints) -> None:
+    orders = [f"order-{number}" for number in range(10, 60)]
+    four_days_ago = ManualClock(time.time_ns() - 4 * 86_400 * 10**9)
+    with journal.open(JOURNAL, clock=four_days_ago) as j:
+        j.recover("deliver", intents=lambda _: [], start="end")
+        Admin(j).pause("consumer", "deliver", actor="eve", reason="migration")
+        for order in orders:
+            append(j, "bob", order)
+
+    with python("sender.py") as sender:
+        assert "paused by eve" in read_status()
+        assert cli.run("resume", JOURNAL, "consumer", "deliver", "--reason", "done").exit_code == 0
+        wait_until(lambda: len(endpoints.keys["bob"]) >= 60)  # No delay of the guide is shorter than a second.
+        endpoints.statuses["bob"] = HTTPStatus.OK
+        wait_until(lambda: ("bob", orders[-1]) in endpoints.accepted)
+        stop(sender)
+
+    assert endpoints.accepted == [("bob", order) for order in orders]
+
+
+def test_dead_tenant_is_given_up_and_resent_by_command(endpoints: Endpoints) -> None:
+    edit("sender.py", "initial=0.02, maximum=0.02", "initial=3600")
+    with python("sender.py") as sender:
+        wait_until(lambda: "503 Service" in read_status(), is_expensive=True)
+        publish("bob", "order-3")
+        endpoints.statuses["bob"] = HTTPStatus.OK
+        run_commands(GIVE_UP_AND_RESEND)
+        wait_until(lambda: ("bob", "order-3") in endpoints.accepted)
+        stop(sender)
+
+    assert [order for tenant, order in endpoints.accepted if tenant == "bob"] == ["order-1", "order-3"]
+
+
+def test_malformed_or_missing_url_stops_no_other_tenant_and_needs_no_restart(endpoints: Endpoints) -> None:
+    Path("tenants/bob").write_text("htp:/[oops", encoding="utf-8")
+    endpoints.statuses["bob"] = HTTPStatus.OK
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        waiting = append(j, "cy", "order-3")
+        wait_for_delivery(j, append(j, "ann", "order-4"))
+        endpoints.register("bob", "cy")
+        j.wait_for_cursor("deliver", waiting.position, timeout=WAIT_SECONDS)
+        stop(sender)
+
+    assert {tenant: len(keys) for tenant, keys in endpoints.keys.items()} == {"ann": 2, "bob": 1, "cy": 1}
+
+
 def test_only_the_status_of_a_response_is_read(endpoints: Endpoints) -> None:
     bodies = {
         "broken": ("Content-Length: 100", b"too short"),
@@ -217,7 +262,6 @@ def test_only_the_status_of_a_response_is_read(endpoints: Endpoints) -> None:
     answers = [response(status, *body) for body in bodies.values() for status in (200, 404, 500, 200)]
     orders = [f"{name}-{fate}" for name in bodies for fate in ("accepted", "refused", "retried")]
     endpoints.answers = dict.fromkeys(orders, lambda: answers.pop(0) if answers else response(200))
-    endpoints.register("ann")
     program = f"""
 import deliveries, tracemalloc
 tracemalloc.start()
@@ -250,8 +294,7 @@ def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: E
         wait_for_delivery(j, append(j, "bob", "order-3"))
         event = append(j, "ann", "order-4")
         wait_until(lambda: "the cleanup failed" in read_log() or sender.poll())
-        endpoints.register("ann", "bob", "cy")
-        wait_until(lambda: "cannot add tenant cy" in read_log() or sender.poll())
+        endpoints.register("cy")
         assert sender.poll() is None
 
         Path("away").rename("disk2")
@@ -268,7 +311,7 @@ def test_secret_urls_are_in_no_log_or_record(endpoints: Endpoints) -> None:
         "order-1": lambda: b"/bob/SECRET-PATH?t=SECRET-TOKEN\r\n\r\n",
         "refused": lambda: response(404, body=b"not found: /ann/SECRET-PATH?t=SECRET-TOKEN"),
     }
-    edit("deliveries.py", "days=3", "days=0")
+    edit("deliveries.py", "= 300", "= 3")
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_for_delivery(j, append(j, "ann", "refused"))
