@@ -286,7 +286,8 @@ def test_sender_keeps_an_outcome_in_memory_while_the_mirror_is_away(endpoints: E
     endpoints.answers["order-4"] = unmount_and_accept
     endpoints.statuses["bob"] = HTTPStatus.OK
     # The cleanup has something to delete only during the outage.
-    edit("sender.py", "=KEEP", "=timedelta(microseconds=1) if Path('away').exists() else KEEP")
+    edit("sender.py", "=KEEP", "=timedelta(microseconds=1) if os.path.exists('away') else KEEP")
+    edit("sender.py", "import signal", "import os, signal")
     edit("sender.py", "= 24 * 3600", "= 0")
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
