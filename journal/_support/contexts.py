@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ContextDecorator
 from types import TracebackType
-from typing import Any, Generic
+from typing import Generic, cast
 
 from journal._support.generics import P, T
 
@@ -20,21 +19,19 @@ def context_manager(function: Callable[P, Iterator[T]]) -> Callable[P, Generator
 
     @functools.wraps(function)
     def create(*arguments: P.args, **options: P.kwargs) -> GeneratorContext[T]:
-        return GeneratorContext(functools.partial(function, *arguments, **options))
+        return GeneratorContext(cast("Generator[T]", function(*arguments, **options)))
 
     return create
 
 
-class GeneratorContext(ContextDecorator, Generic[T]):
-    """Runs a new generator up to its only `yield` before a block, and to its end afterwards."""
+class GeneratorContext(Generic[T]):
+    """Runs a generator up to its only `yield` before a block, and to its end afterwards."""
 
-    def __init__(self, start: Callable[[], Any]) -> None:
-        self._start = start
+    def __init__(self, generator: Generator[T]) -> None:
+        self._generator = generator
 
     def __enter__(self) -> T:
-        generator: Generator[T] = self._start()
-        self._generator = generator
-        return next(generator)
+        return next(self._generator)
 
     def __exit__(self, _type: object, error: BaseException | None, traceback: TracebackType | None) -> bool | None:
         if error is None:

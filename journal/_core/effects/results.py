@@ -15,18 +15,22 @@ from journal._core.effects.reading import read_late_events
 from journal._core.effects.restore import logged_effects
 from journal._core.effects.steps import step_row_keys
 from journal._core.requests import Context, Read, Steps
-from journal._format.records import ACCEPTED, VIA_RESOLVE
+from journal._format.records import ACCEPTED, ERASED, VIA_RESOLVE
 from journal._store import Reader, read_restored
-from journal.errors import EffectPrunedError, EffectUnresolvedError, Key
+from journal.errors import CorruptRecordError, EffectPrunedError, EffectUnresolvedError, Key
 
 _IS_STEP: Final = "this is the key of a step; read its result with step_result()"
 _IS_UNKNOWN: Final = (
     "it has no record, so it has not run yet, or it was cleared, forgotten or lost in a restore; "
     "check the key, and whether its event was skipped"
 )
-_IS_UNFINISHED: Final = "it has no result, and may have happened or may still happen; let it finish, or resolve it"
+_IS_UNFINISHED: Final = (
+    "it has no result, and may have happened or may still happen; let it finish, or resolve it; "
+    "if it has not happened and never will, skip and dismiss the event that needs its result"
+)
 _IS_IN_DOUBT: Final = (
-    "it was refused, but another attempt may have succeeded; check the provider's records, and resolve it if one did"
+    "it was refused, but another attempt may have succeeded; check the provider's records, and resolve it if one did; "
+    "otherwise skip and dismiss the event that needs its result"
 )
 
 
@@ -34,7 +38,9 @@ def result(ctx: Context, key: Key, returns: object) -> Steps[Any]:
     """Return the result of an effect that has happened, or raise. See `Journal.result`."""
     codec = ctx.codec.of(returns, "returns")
     state = yield from Read(partial(_read_accepted, key, encode_key(key)))
-    if not state.record.proof:  # It was erased.
+    if state.record.proof is None:
+        raise CorruptRecordError(state.position, "an accepted effect has no result", key)
+    if state.record.proof == ERASED:
         raise EffectPrunedError(key, state.position)
     try:
         return codec.load(state.record.proof)

@@ -62,7 +62,9 @@ def _is_being_attempted(store: _store.Store, state: ledger.State | None) -> bool
 
 def describe_grace(status: CursorStatus, effects: list[records.StoredEffectEvent], now: int) -> str | None:
     """Return the end of the grace period for which a cursor waits, as a sentence, or `None` if there is none."""
-    for entry in effects if status.reason == "unresolved" else ():
+    if status.reason != "unresolved":
+        return None
+    for entry in effects:
         if ledger.is_in_grace(entry, now) and decode_key(entry.key) == status.key:
             return f"The grace period ends at {format_second(ledger.ended_at(entry) + entry.grace)} UTC."
     return None

@@ -18,6 +18,7 @@ import msgspec
 
 from journal import App, Handler, Job
 from journal._support import django_connections
+from journal._support.contexts import context_manager
 from journal._support.imports import requiring_extra
 from journal.errors import JobNotFoundError
 
@@ -132,7 +133,7 @@ def _is_taken(job: Job[Any]) -> bool:
     return True
 
 
-@contextlib.contextmanager
+@context_manager
 def _fresh_connections() -> Iterator[None]:
     clean_up: Any = _close_old_connections
     with contextlib.suppress(RuntimeError):

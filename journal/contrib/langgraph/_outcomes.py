@@ -18,6 +18,7 @@ from langgraph.types import Command
 from journal import Found, NotPerformed, errors
 from journal._codec.types import class_of, field_types
 from journal._runtime.singleflight import current_scope
+from journal._support.contexts import context_manager
 from journal._support.redaction import split_error
 
 _SERIALIZED: Final = "__langgraph__"
@@ -114,7 +115,7 @@ def _collect_classes(hint: Any, classes: set[type]) -> None:
         _collect_classes(part, classes)
 
 
-@contextlib.contextmanager
+@context_manager
 def recording_errors(declared: tuple[type[Exception], ...]) -> Iterator[None]:
     """Classify a `ToolException` from the tool's function, unless it is one of the `declared` types.
 
@@ -135,7 +136,7 @@ def recording_errors(declared: tuple[type[Exception], ...]) -> Iterator[None]:
         raise ReportedToolError(*error.args) from error
 
 
-@contextlib.contextmanager
+@context_manager
 def presenting_errors() -> Iterator[None]:
     """Let a recorded `ToolException` reach the model, and keep an unknown outcome from it."""
     try:

@@ -32,6 +32,13 @@ def test_consumer_records_a_frozen_exception_as_a_refusal(j: Journal, concurrenc
     assert j.history("charge")[-1].reason == "permanent"
 
 
+def test_frozen_exception_of_intents_keeps_its_type(j: Journal) -> None:
+    j.append("orders", 1, op_id="1")
+
+    with pytest.raises(DeclinedError):
+        j.recover(0, intents=Stub(DeclinedError("stolen")))
+
+
 def test_frozen_exception_of_a_lookup_is_the_cause(j: Journal) -> None:
     leave_open(j, "charge")
 

@@ -161,6 +161,14 @@ def test_repeated_or_outdated_request_changes_nothing(payroll: Payroll, clock: C
     assert payroll.admin.status().cursors[0].is_paused
 
 
+def test_paused_cursor_cannot_be_deleted_by_the_program(payroll: Payroll) -> None:
+    payroll.recover()
+    pause(payroll)
+
+    with pytest.raises(ValueError, match="is paused"):
+        payroll.j.delete_cursor("wages")
+
+
 def test_only_a_cursor_that_runs_effects_can_be_paused(payroll: Payroll) -> None:
     with pytest.raises(ValueError, match="no consumer has the name"):
         pause(payroll)
@@ -176,7 +184,7 @@ def test_move_past_a_resend_needs_force(payroll: Payroll, to: Any) -> None:
     payroll.admin.move_cursor("wages", 0, **BY)
     payroll.resend("ann 1")
 
-    assert payroll.admin.move_cursor("wages", to, dry_run=True, **BY).skipped == 1
+    assert payroll.admin.move_cursor("wages", to, dry_run=True, **BY).resends == 1
     with pytest.raises(ValueError, match="has yet to resend 1 of these events"):
         payroll.admin.move_cursor("wages", to, **BY)
     payroll.admin.move_cursor("wages", to, force=True, **BY)

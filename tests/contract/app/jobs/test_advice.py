@@ -285,7 +285,7 @@ def test_result_of_an_effect_was_erased(service: Service) -> None:
     mail("ann")
     Admin(app.journal).erase_effect(("mail", "ann"), **BY)
     service.run(add_handler(app, "work", lambda _: mail("ann")))
-    service.advises("error", "call clear_effect() to let it run a second time")
+    service.advises("error", "call clear_effect() only if it should happen a second time")
     app.journal.clear_effect(("mail", "ann"), reason="as advised")
     service.retry()
     service.completes("ann", "ann")
