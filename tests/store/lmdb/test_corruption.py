@@ -83,6 +83,8 @@ def test_corrupt_edge_of_a_table_never_makes_an_effect_run_again(
     path: Path, table: bytes, index: int, offset: int, mask: int
 ) -> None:
     with journal.open(path) as j:
+        for name in "abc":  # With these rows, LMDB's search for a new effect meets the first key of the log.
+            j.save_cursor(name, 0)
         for name in "abyz":
             j.step(name * 8, lambda: 1)
             accept(j, name * 8)

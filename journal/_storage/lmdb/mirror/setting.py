@@ -60,13 +60,7 @@ def save_mark(snapshot: Snapshot, mark: Mark) -> None:
 
 def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
     """Apply the changes of one or more frames, the last of which has `mark`."""
-    rows = []
-    for key in sorted(changes):
-        if value := changes[key]:
-            rows.append((key, value))
-        else:
-            snapshot.delete(key)
-    snapshot.put_rows(rows)
+    snapshot.put_rows(sorted(changes.items()))
     save_mark(snapshot, mark)
 
 

@@ -1,0 +1,135 @@
+"""A flipped byte in a key makes no effect run again, whatever the layout of the pages.
+
+Run `python -m tests.store.lmdb.test_corrupt_keys FIRST COUNT` to try further layouts.
+"""
+
+import contextlib
+import logging
+import random
+import shutil
+import sys
+import tempfile
+import zipfile
+from collections import Counter
+from collections.abc import Iterator
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+import journal
+from journal._storage.lmdb import environment, reader
+from journal._storage.lmdb.format import HEADER_KEY, is_valid
+from tests.support.lmdb_files import read_rows
+from tests.support.stubs import RecordingLogger
+
+RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc5/lmdb.zip"
+NEW_KEYS = [f"{letter}-new" for letter in "amz"]
+
+
+def create(path: Path, rng: random.Random) -> None:
+    """Fill a journal with a random number of rows of random sizes. The larger ones need branch pages."""
+    with journal.open(path, logger=RecordingLogger()) as j:
+        for number in range(rng.choice([0, 1, 3, 8])):
+            j.save_cursor(f"cursor-{number}", 0)
+        width = rng.choice([1, 8, 100])
+        for number in range(rng.choice([1, 4, 7, 40])):
+            name = f"{rng.choice('abyz') * width}{number}"
+            j.effect(name, run=lambda: "x" * rng.choice([1, 300]))
+            if rng.random() < 0.5:
+                j.step(f"step {name}", lambda: 1)
+            if rng.random() < 0.3:
+                j.append(name, number, op_id=name)
+
+
+def flips(path: Path, rng: random.Random) -> Iterator[bytes]:
+    """Yield the data file with one changed byte in a key. A key in a branch page is a copy without the value."""
+    content, rows = (path / "data.mdb").read_bytes(), read_rows(path)
+    keys = [key for key in rows if key != HEADER_KEY]
+    edges = [key for pair in pairwise(keys) if pair[0][0] != pair[1][0] for key in pair]
+    while True:
+        key = rng.choice(rng.choice([keys, edges]))
+        offset = rng.choice([0, 0, 1, len(key) - 1, rng.randrange(len(key))]) % len(key)
+        mask = rng.choice([0xFF, 0x80, 0x40, 0x10, 0x01, rng.randrange(1, 256)])
+        # Each node has the length of its key just before it. Earlier versions of a page are changed too.
+        node = len(key).to_bytes(2, sys.byteorder) + key
+        changed = bytearray(node)
+        changed[2 + offset] ^= mask
+        in_leaf = content.replace(node + rows[key], changed + rows[key])
+        yield in_leaf
+        in_branch = content.replace(node, changed).replace(changed + rows[key], node + rows[key])
+        if in_branch != content:
+            yield in_branch
+
+
+def check_order(snapshot: reader.Snapshot) -> None:
+    keys = [key for key, value in snapshot.txn.cursor() if is_valid(key, value)]
+    assert keys == sorted(set(keys)), "a valid row was written to the wrong place"
+
+
+def use(path: Path, finished: list[journal.Key]) -> None:
+    """Call new and finished effects twice, between other writes. Any call may raise."""
+    runs: Counter[journal.Key] = Counter()
+    ignoring_errors = contextlib.suppress(journal.JournalError)
+    with ignoring_errors, journal.open(path, logger=RecordingLogger()) as j:
+        for key in [*NEW_KEYS, *NEW_KEYS, *finished]:
+            with ignoring_errors:
+                j.effect(key, run=partial(runs.update, [key]))
+            if key in NEW_KEYS:
+                with ignoring_errors:
+                    j.save_cursor(str(key), 0)
+                    j.append(str(key), 1, op_id="1")
+                    j.step(f"step {key}", lambda: 1)
+
+    assert runs <= Counter(NEW_KEYS), "an effect has run again"
+    with environment.open_private(str(path / "data.mdb"), readonly=True) as private:
+        private.run(check_order)
+
+
+def try_flips(path: Path, rng: random.Random, count: int) -> None:
+    with journal.open(path, readonly=True) as j:
+        finished: list[journal.Key] = [record.key for record in j.effects(phase="accepted")]
+    for content, _ in zip(flips(path, rng), range(count), strict=False):
+        (path / "data.mdb").write_bytes(content)
+        use(path, finished)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_flipped_key_makes_no_effect_run_again(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    create(tmp_path, rng)
+
+    try_flips(tmp_path, rng, 25)
+
+
+@pytest.mark.slow
+def test_flipped_key_in_a_journal_of_the_previous_release_makes_no_effect_run_again(tmp_path: Path) -> None:
+    try_flips(unpack_release(tmp_path), random.Random(0), 25)
+
+
+def unpack_release(directory: Path) -> Path:
+    with zipfile.ZipFile(RELEASE) as archive:
+        archive.extractall(directory)
+    return max(directory.rglob("data.mdb"), key=lambda file: file.stat().st_size).parent
+
+
+def main(first: int, count: int) -> None:
+    logging.disable()
+    failures = 0
+    for seed in range(first, first + count):
+        path, rng = Path(tempfile.mkdtemp()), random.Random(seed)
+        try:
+            if seed % 10:
+                create(path, rng)
+            try_flips(path if seed % 10 else unpack_release(path), rng, 50)
+        except AssertionError as error:
+            failures += 1
+            print(seed, error)
+        shutil.rmtree(path)
+    print(f"{failures} of {count} journals failed, with up to 50 flips each")
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
