@@ -7,6 +7,8 @@ import gzip
 import json
 import logging
 import os
+import re
+import shlex
 import subprocess
 import sys
 import tracemalloc
@@ -112,6 +114,44 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app:
         ("erasure", "quote"),
         ("event", "eve"),
     ]
+
+
+def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(app: App) -> None:
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("pay"), str, idempotent="forever")]
+
+    app.journal.recover("wages", intents=intents, start="end")
+    app.journal.append("opened", 1, op_id="0")
+    app.journal.backup("copy")
+    app.journal.append_all("wages", [("1", "bob"), ("2", "cy")])
+    app.journal.recover("wages", intents=intents)
+    with journal.open("copy", logger=json_logger(LOG)) as restored:
+        restored.append_all("wages", [("1", "ann"), ("2", "cy")])
+    assert losses("op_id", "changed") == [("event", "1", True), ("event", "2")]
+
+    assert run(*CONFIRM, "--logs", LOG, "--reason", "restored").exit_code == 0
+    with journal.open("copy") as restored:
+        assert restored.recover("wages", intents=intents).stopped
+    status = run("status", "copy")
+    assert status.exit_code == 1
+    (command,) = re.findall(r"`journal (store confirm-restored [^`]+)`", status.stdout)
+    assert run(*shlex.split(command)).exit_code == 0
+    with journal.open("copy") as restored:
+        assert restored.recover("wages", intents=intents).stopped is None
+
+
+def test_dry_run_lists_a_lost_correction_of_a_result(app: App) -> None:
+    def time_out() -> None:
+        raise TimeoutError
+
+    j, admin = app.journal, Admin(app.journal)
+    j.append("orders", 1, op_id="1")
+    j.recover("machines", intents=lambda _: [journal.Intent("create", time_out, idempotent=False)], start="beginning")
+    admin.resolve("create", journal.Accepted("vm-28"), **SIGNED)
+    j.backup("copy")
+    admin.resolve("create", journal.Accepted("vm-82"), expected_position=j.head(), **SIGNED)
+
+    assert losses("key") == [("answer", "create")]
 
 
 def test_dry_run_lists_a_pause_until_it_is_repeated(app: App) -> None:

@@ -25,6 +25,9 @@ _ADVICE: Final = {
     "restored": "It runs at the first retry after the confirmation and the grace period. If reconcile fails, fix that.",
     "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
     "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again.",
+    "changed": "Nothing was sent for this effect since the restore. Compare all events of its request with the "
+    "provider's records; `journal status --full` lists the logged effects. Unless the difference is harmless, skip and "
+    "dismiss the changed events, and send only what is missing, under a new key or ID.",
     "orphaned": "Make intents return this key again. If you removed it on purpose, resolve it if it may have happened, "
     "and then skip the event. To run the event's other effects instead, pass on_orphaned='ignore'. "
     "That does not apply if this effect has failed permanently, as a declined charge does.",

@@ -26,6 +26,8 @@ _CRASH_ERROR: Final = "The effect has had several attempts, and a process has en
 
 
 def with_failure(reader: _store.Store, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
+    if failure.reason == "changed":
+        return replace(status, error=failure.error, is_stuck=True, reason="changed")
     if failure.key is None:
         return replace(status, error=failure.error, is_stuck=failure.is_stuck, reason="error")
     key = decode_key(failure.key)

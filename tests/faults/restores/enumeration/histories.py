@@ -13,9 +13,15 @@ History = tuple[str, ...]
 """Each step is the `Answer` to a call, or one of `ACTIONS`."""
 
 KINDS = [Kind(route, guarantee, lookup) for route in ROUTES for guarantee in LOOKUPS for lookup in LOOKUPS[guarantee]]
-ACTIONS = {"back-up": Shop.back_up, "restore": Shop.restore, "confirm": Shop.confirm, "decide": Shop.decide}
-VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early")
-LIMITS = ("misled", "resend-failed")
+ACTIONS = {
+    "back-up": Shop.back_up,
+    "restore": Shop.restore,
+    "confirm": Shop.confirm,
+    "decide": Shop.decide,
+    "change": Shop.change,
+}
+VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed")
+LIMITS = ("misled", "resend-failed", "refused-unused")
 ROUNDS_MAX = 6
 
 
@@ -59,7 +65,7 @@ def run(kind: Kind, history: History, directory: Path) -> Result:
         except Exception as error:
             error.add_note(f"in the history {kind}: {' '.join(history)}")
             raise
-        return Result(history, _judge(shop, has_finished=has_finished), shop.decisions, next_steps)
+        return Result(history, _judge(shop, history, has_finished=has_finished), shop.decisions, next_steps)
 
 
 def _take(shop: Shop, step: str) -> None:
@@ -77,6 +83,8 @@ def _possible_actions(shop: Shop) -> list[str]:
         actions.append("confirm")
     if shop.needs_operator():
         actions.append("decide")
+    if shop.can_change():
+        actions.append("change")
     return actions
 
 
@@ -109,7 +117,7 @@ def _finish(shop: Shop) -> bool:
     return False
 
 
-def _judge(shop: Shop, *, has_finished: bool) -> str:
+def _judge(shop: Shop, history: History, *, has_finished: bool) -> str:
     """Require that the order was either shipped once or refunded."""
     provider = shop.provider
     if provider.shipments > 1:
@@ -118,6 +126,12 @@ def _judge(shop: Shop, *, has_finished: bool) -> str:
         return "contradicted"
     if shop.has_called_early:
         return "early"
+    if shop.has_mixed_addresses:
+        return "mixed"
+    if shop.is_refused:  # If the logs seem to have a gap, even a content that no effect has used must match.
+        if shop.shipped_to - {shop.address}:
+            return "right"
+        return "refused-unused" if "change" in history else "stuck"
     if not has_finished:
         return "stuck"
     if provider.shipments or provider.is_refunded:

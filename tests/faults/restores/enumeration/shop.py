@@ -46,6 +46,10 @@ class Shop:
         self.has_finished = False
         self.has_resent = False
         self.has_called_early = False  # The shipment was sent or looked up before a confirmation.
+        self.address = "home"
+        self.shipped_to: set[str] = set()  # the addresses of all requests, whatever has become of them
+        self.has_mixed_addresses = False  # The shipment to one address was sent or looked up for another.
+        self.is_refused = False
         self.decisions = 0
         self._stack = stack
         self._paths = (directory / str(number) for number in itertools.count())
@@ -66,6 +70,13 @@ class Shop:
         self._clock.advance(CALL_INTERVAL_SECONDS)
         self.provider.answer = answer
         self.has_finished = self._request()
+
+    def change(self) -> None:
+        """Let the client send the order with another address, under the same ID."""
+        self.address = "office" if self.address == "home" else "home"
+
+    def can_change(self) -> bool:
+        return self.kind.route == "intent" and not self.is_confirmed and not any(self.j.read("orders"))
 
     def back_up(self) -> None:
         self._backup = next(self._paths)
@@ -149,8 +160,11 @@ class Shop:
 
     def _request(self) -> bool:
         if self.kind.route == "intent":
-            self.j.append("orders", ORDER, op_id=ORDER)
-            return not self.j.recover(intents=self._intents, stream="orders").stopped
+            self.address = next((event.data for event in self.j.read("orders")), self.address)
+            self.j.append("orders", self.address, op_id=ORDER)
+            stop = self.j.recover(intents=self._intents, stream="orders").stopped
+            self.is_refused = stop is not None and stop.reason == "conflict"
+            return stop is None or self.is_refused
         if self.kind.route == "direct":
             return self._call_directly()
         job = self._fulfil.submit(ORDER, id=ORDER)
@@ -176,9 +190,14 @@ class Shop:
         return [intent]
 
     def _send(self) -> str:
-        self.has_called_early |= not self.is_confirmed
+        self._note_call()
+        self.shipped_to.add(self.address)
         return self.provider.ship(current_attempt().idempotency_key)
 
     def _look_up(self) -> str | None:
-        self.has_called_early |= not self.is_confirmed
+        self._note_call()
         return self.provider.look_up(current_attempt().idempotency_key)
+
+    def _note_call(self) -> None:
+        self.has_called_early |= not self.is_confirmed
+        self.has_mixed_addresses |= bool(self.shipped_to - {self.address})

@@ -28,3 +28,10 @@ def test_interrupted_attempt_in_the_backup_is_not_shipped_after_its_job_gave_up(
     history = ("lose-request", "back-up", "do-nothing", "restore")
 
     assert run(Kind("lenient-job", guarantee, "authoritative"), history, tmp_path).verdict == "right"
+
+
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.route == "intent"], ids=str)
+def test_order_that_comes_back_changed_takes_no_earlier_shipment(kind: Kind, tmp_path: Path) -> None:
+    results = list(explore(kind, 4, tmp_path, ("lose-reply", "restore", "change")))
+
+    assert {result.verdict for result in results} == {"right"}

@@ -1,0 +1,151 @@
+"""Finds out whether work that was repeated after a restore has the content that it had before.
+
+Without a restore, the journal refuses a known ID with other content. A restore loses that content, so the log lines of
+events, commands and requests have a `content_digest`. Its first part stands for the ID, and its second for the content
+under that ID. Both depend on a secret that only the journal and its backups have, so a reader of the logs can neither
+test a guess nor see that two contents are equal. A digest that is missing, masked or from another secret matches no
+ID, and so stops nothing.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Final, Literal, get_args
+
+import msgspec
+
+from journal import _store
+from journal._codec.canonical import encode_sorted, normalize_float
+from journal._codec.keys import encode_key
+from journal._core.effects.calls import EffectCall
+from journal._core.effects.steps import event_positions, step_row_keys
+from journal._format.records import (
+    COMMAND_KEY_PART,
+    ERASED,
+    INTENT,
+    OperationRecord,
+    RestoredRow,
+    StepRecord,
+    StoredEffectEvent,
+)
+from journal._support.marks import CHANGED, add_mark
+from journal.errors import EffectConflictError
+from journal.values import Committed
+
+Change = Literal["event", "request", "command"]
+CHANGES: Final[tuple[Change, ...]] = get_args(Change)
+
+DIGEST: Final = re.compile("[0-9a-f]{24}")
+_ID_BYTES: Final = 8
+_CONTENT_BYTES: Final = 4
+"""These miss one change in four billion."""
+_COMMAND_EVENT_ID: Final = re.compile(r"((?:[^#]|##)*+)(?:#\d+)?")
+"""The ID of a command's event has the command's key, with each `#` doubled, and may end with a number."""
+_decode_normalized: Final = msgspec.json.Decoder(float_hook=normalize_float).decode
+
+
+def digest_of(secret: bytes, record: object) -> str | None:
+    """Return the `content_digest` of an event, a step or an intent, or `None` if the record has no content."""
+    if type(record) is OperationRecord and record.payload:
+        try:
+            content = encode_sorted(_decode_normalized(record.payload))
+        except (ValueError, RecursionError):  # Its own type can read it, but plain JSON cannot.
+            content = record.payload
+        return _digest(secret, b"event" + _store.identity_key(record.stream, record.epoch, record.op_id), content)
+    if type(record) is StepRecord and record.request:
+        return _digest(secret, b"step" + record.key, record.request)
+    if type(record) is StoredEffectEvent and record.request and record.phase is INTENT:
+        return _request_digest(secret, record.key, record.request)
+    return None
+
+
+def _request_digest(secret: bytes, encoded_key: bytes, request: bytes) -> str:
+    return _digest(secret, b"request" + encoded_key, request)
+
+
+def _digest(secret: bytes, name: bytes, content: bytes) -> str:
+    keyed_name = blake2b(name, key=secret).digest()  # Most of it is never logged, so it serves as the content's key.
+    keyed_content = blake2b(content, key=keyed_name, digest_size=_CONTENT_BYTES).digest()
+    return (keyed_name[:_ID_BYTES] + keyed_content).hex()
+
+
+def contradicts(digest: str, other: str) -> bool:
+    """Return whether two digests have the same ID, but different contents."""
+    return digest != other and _row_key(digest) == _row_key(other)
+
+
+def _row_key(digest: str) -> bytes:
+    return _store.LOGGED_CONTENTS + digest[: 2 * _ID_BYTES].encode()
+
+
+def remember(digests: list[str], reader: _store.Reader, _: object) -> _store.Write:
+    """Return the write that stores logged digests.
+
+    If an ID was logged with two contents, effects may have run for either, so its row then matches neither.
+    """
+    keys = [_row_key(each) for each in digests]
+    rows = {row.key: row.value for row in reader.get(keys) if row}
+    for key, value in zip(keys, map(_store.encode, digests), strict=True):
+        is_only_content = rows.get(key, value) == value
+        rows[key] = value if is_only_content else _store.encode("")
+    return _store.Write(rows=list(rows.items()))
+
+
+def find(reader: _store.Reader, secret: bytes, restore: RestoredRow, call: EffectCall) -> list[Change]:
+    """Return the parts of a call's work that differ from the old logs, unless an operator has allowed that."""
+    request = None
+    was_attempted = call.logged is not None and (call.logged.may_have_happened or bool(call.logged.failure))
+    if was_attempted and call.request:
+        request = _compare(reader, _request_digest(secret, call.encoded_key, call.request))
+    event, command = (_compare(reader, digest_of(secret, each)) for each in _read_origin(reader, call.event))
+
+    # A command may put the time in its events. The effect's `request` then shows that the difference does not matter.
+    is_explained = command == "same" and request == "same"
+    # With other arguments, the content of a lost event may have moved to an event that has a new ID.
+    is_from_other_command = command == "other" and event != "same"
+    is_additional = command == "same" and event is None and restore.has_complete_logs
+    found: dict[Change, bool] = {
+        "event": event == "other" and not is_explained,
+        "request": request == "other",
+        "command": is_from_other_command or is_additional,
+    }
+    return [kind for kind in CHANGES if found[kind] and call.event_position > restore.ignored_changes.get(kind, -1)]
+
+
+def _compare(reader: _store.Reader, digest: str | None) -> Literal["same", "other"] | None:
+    """Compare a digest with the logged one for its ID. Return `None` if there is none."""
+    logged = None if digest is None else _store.read_value(reader, _row_key(digest), str)
+    if logged is None:
+        return None
+    return "same" if logged == digest else "other"
+
+
+def _read_origin(reader: _store.Reader, event: Committed | None) -> tuple[object, object]:
+    """Return the records of an event and of the command that has stored it. Each may be `None`."""
+    if event is None:
+        return None, None
+    match = _COMMAND_EVENT_ID.fullmatch(event.op_id)
+    key = encode_key((COMMAND_KEY_PART, match[1].replace("##", "#") if match else ""))
+    row, step = reader.get([_store.identity_key(event.stream, event.epoch, event.op_id), step_row_keys(key)[0]])
+    # A plain event can have a command's key as its ID.
+    if step is None or step.record.value == ERASED or event.position not in event_positions(step):
+        return row and row.record, None
+    return row and row.record, step.record
+
+
+def error_for(call: EffectCall, found: Sequence[Change]) -> EffectConflictError:
+    """Return the error for a call with changes. A command's change is rarely harmless, so it gets no option to copy."""
+    problem = "it was repeated after a restore, but the old logs show another"
+    if "command" in found:
+        reason = f"{problem} command, with other arguments or events, under the same key"
+    else:
+        store = call.ctx.store
+        path = '"$JOURNAL_URL"' if store.is_remote else shlex.quote(store.location)
+        reason = (
+            f"{problem} {' and '.join(found)} under the same ID; if the difference is harmless, such as a timestamp, "
+            f"run `journal store confirm-restored {path} --ignore-changes {','.join(found)} --reason harmless`"
+        )
+    return add_mark(EffectConflictError(call.key, reason), CHANGED)

@@ -1,0 +1,298 @@
+"""A request that comes back with other content after a restore stops before anything is sent."""
+
+import itertools
+import json
+import re
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction
+from journal.admin import Admin
+from journal.errors import EffectConflictError
+from recovery import Stop
+from tests.support.cli import json_logger
+from tests.support.threads import wait_until
+
+BY: dict[str, Any] = {"actor": "eve", "reason": "checked"}
+
+
+def pay(tx: Transaction, names: list[str]) -> None:
+    for name in names:
+        tx.append("wages", {"to": name})
+
+
+def pay_separately(tx: Transaction, names: list[str]) -> None:
+    for name in names:
+        tx.append(name, {"to": name})
+
+
+def pay_now(tx: Transaction, names: list[str]) -> None:
+    for name in names:
+        tx.append("wages", {"to": name, "at": time.time_ns()})
+
+
+def pay_staff(tx: Transaction) -> None:
+    """Pay one more employee after a restore, although the arguments are the same."""
+    pay(tx, ["bob", "cy"] if tx.read("hires") else ["bob"])
+
+
+class Payroll:
+    """Has a backup from before any wage, and a bank that can look a transfer up by its key."""
+
+    def __init__(self, open_journal: Callable[..., Journal], folder: Path, path: Any) -> None:
+        self.log = folder / "old.log"
+        self.paid: list[str] = []
+        self.lookups = 0
+        self.has_request = False
+        self._transfers: dict[object, str] = {}
+        self._open = partial(open_journal, logger=json_logger(self.log), grace=0)
+        self._backup = folder / "backup"
+        self._locations = itertools.chain([path], (folder / str(number) for number in itertools.count()))
+        self.j = self._open(folder / "live")
+        self.j.recover("wages", intents=self.intents)
+        self.j.append("opened", {}, op_id="opened")
+        self.j.backup(self._backup)
+
+    @property
+    def admin(self) -> Admin:
+        return Admin(Journal(self.j._handle))  # `j` may be an adapter of the async API.
+
+    def intents(self, event: Committed) -> list[Intent]:
+        if "to" not in event.data:
+            return []
+        key, name = event.effect_key("pay"), event.data["to"]
+        request = {"request": name} if self.has_request else {}
+        return [Intent(key, partial(self._pay, key, name), reconcile=partial(self._find, key), **request)]
+
+    def _pay(self, key: object, name: str) -> str:
+        self.paid.append(name)
+        self._transfers[key] = name
+        return name
+
+    def _find(self, key: object) -> str:
+        self.lookups += 1
+        if key not in self._transfers:
+            raise NotPerformed("no such transfer")
+        return self._transfers[key]
+
+    def lose_disk(self) -> None:
+        """Pay the stored wages, and then continue with the backup."""
+        self.recover()
+        location = next(self._locations)
+        journal.restore(self._backup, location)
+        self.j = self._open(location)
+
+    def confirm(self, **options: Any) -> None:
+        self.j.confirm_restored(logs=[self.log], trust_lookups=True, **options)
+
+    def recover(self) -> Stop | None:
+        return self.j.recover("wages", intents=self.intents).stopped
+
+    def refusal(self) -> str:
+        """Return the error at which `recover` stops."""
+        stop = self.recover()
+        assert stop
+        assert isinstance(stop.error, EffectConflictError)
+        return str(stop.error)
+
+    def edit_log(self, pattern: str, replacement: str) -> None:
+        text, count = re.subn(pattern, replacement, self.log.read_text(encoding="utf-8"))
+        assert count
+        self.log.write_text(text, encoding="utf-8")
+
+
+@pytest.fixture
+def payroll(open_journal: Callable[..., Journal], tmp_path: Path, path: Any) -> Payroll:
+    return Payroll(open_journal, tmp_path, path)
+
+
+@pytest.mark.parametrize("names", [["ann", "bob", "cy"], ["cy"], ["cy", "bob"]], ids=["longer", "shorter", "reordered"])
+def test_changed_batch_stops_and_the_advice_pays_everyone_once(payroll: Payroll, names: list[str]) -> None:
+    payroll.j.execute(pay, ["bob", "cy"], key="may")
+    payroll.lose_disk()
+    payroll.j.execute(pay, names, key="may")
+    payroll.confirm()
+
+    assert "--ignore-changes" not in payroll.refusal()
+    status = payroll.admin.status()
+    assert (status.needs_operator, status.cursors[0].reason) == (True, "changed")
+    assert (payroll.lookups, list(payroll.j.effects())) == (0, [])
+
+    assert "skip and dismiss the changed events" in str(status.cursors[0].advice)
+    while stop := payroll.recover():
+        payroll.admin.skip_event("wages", stop.position, **BY)
+        payroll.admin.dismiss_event("wages", stop.position, **BY)
+    payroll.j.execute(pay, sorted(set(names) - set(payroll.paid)), key="may, the rest")
+    assert payroll.recover() is None
+    assert sorted(payroll.paid) == sorted({"bob", "cy", *names})
+
+
+def test_longer_batch_stops_in_each_stream_that_the_logs_lack(payroll: Payroll) -> None:
+    payroll.j.execute(pay_separately, ["bob"], key="may#1")
+    payroll.lose_disk()
+    payroll.confirm(look_up_for=0)
+    payroll.j.execute(pay_separately, ["ann", "bob"], key="may#1")
+
+    options = {"intents": payroll.intents, "concurrency": 4, "retry": Retry(initial=3600)}
+    with payroll.j.consumer("wages", **options):
+        wait_until(lambda: payroll.lookups and payroll.admin.status().cursors[0].waiting)
+
+    (waiting,) = payroll.admin.status().cursors[0].waiting
+    assert (waiting.stream, waiting.reason, waiting.is_stuck, payroll.paid) == ("ann", "changed", True, ["bob"])
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_additional_event_of_an_equal_command_stops_only_with_complete_logs(payroll: Payroll, has_gap: bool) -> None:
+    payroll.j.append("notes", {}, op_id="note")
+    payroll.j.execute(pay_staff, key="may")
+    payroll.lose_disk()
+    payroll.j.append("hires", {}, op_id="cy")
+    payroll.j.execute(pay_staff, key="may")
+    if has_gap:
+        payroll.edit_log(r'.*"op_id": "note".*\n', "")
+    payroll.confirm(max_missing=1)
+
+    assert (payroll.recover() is None) == has_gap
+    assert payroll.paid == (["bob", "cy"] if has_gap else ["bob"])
+
+
+@pytest.mark.parametrize("method", ["append", "append_all"])
+def test_changed_event_stops(payroll: Payroll, method: str) -> None:
+    def store(name: str) -> None:
+        if method == "append":
+            payroll.j.append("wages", {"to": name}, op_id="1")
+        else:
+            payroll.j.append_all("wages", [("1", {"to": name}), ("2", {"to": "cy"})])
+
+    store("bob")
+    payroll.lose_disk()
+    store("ann")
+    payroll.confirm()
+
+    assert "--ignore-changes event --reason" in payroll.refusal()
+    assert (payroll.lookups, "ann" in payroll.paid) == (0, False)
+
+
+def test_changed_request_stops_until_it_is_allowed(payroll: Payroll) -> None:
+    def transfer(name: str) -> object:
+        return payroll.j.effect("wage", run=lambda: name, reconcile=lambda: "bob", request=name)
+
+    transfer("bob")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    with pytest.raises(EffectConflictError, match="--ignore-changes request "):
+        transfer("ann")
+    assert payroll.j.record("wage") is None
+    payroll.j.confirm_restored(ignore_changes=["request"])
+    assert transfer("ann") == journal.Accepted("bob", "reconcile")
+
+
+def test_request_may_change_if_the_logged_attempt_did_nothing(payroll: Payroll) -> None:
+    def refuse() -> None:
+        raise NotPerformed("down")
+
+    with pytest.raises(NotPerformed):
+        payroll.j.effect("wage", run=refuse, request="bob")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    assert payroll.j.effect("wage", run=lambda: "ann", request="ann") == journal.Accepted("ann", "run")
+
+
+def test_equal_repeats_finish_with_another_actor_metadata_and_spelling_after_each_restore(payroll: Payroll) -> None:
+    payroll.has_request = True
+    payroll.j.execute(pay, ["bob", "cy"], key="may", actor="first")
+    payroll.j.append("wages", {"to": "dan", "cents": 100}, op_id="1", metadata={"correlation_id": "first"})
+
+    for actor in ("second", "third"):
+        payroll.lose_disk()
+        payroll.j.execute(pay, ["bob", "cy"], key="may", actor=actor)
+        payroll.j.append("wages", {"cents": 100.0, "to": "dan"}, op_id="1", metadata={"correlation_id": actor})
+        payroll.confirm(max_missing=10**9)  # The jump between two restores in one second looks like a gap.
+
+        assert (payroll.recover(), payroll.paid) == (None, ["bob", "cy", "dan"])
+
+
+@pytest.mark.parametrize("has_request", [False, True])
+def test_timestamp_in_a_commands_event_needs_a_request_or_the_option(payroll: Payroll, has_request: bool) -> None:
+    payroll.has_request = has_request
+    payroll.j.execute(pay_now, ["bob"], key="may")
+    payroll.lose_disk()
+    payroll.j.execute(pay_now, ["bob"], key="may")
+    payroll.confirm()
+
+    if not has_request:
+        payroll.refusal()
+        payroll.j.confirm_restored(ignore_changes=["event"])
+
+    assert (payroll.recover(), payroll.paid) == (None, ["bob"])
+
+
+def test_ignored_kinds_accumulate_and_cover_only_the_stored_events(payroll: Payroll) -> None:
+    payroll.j.append("wages", {"to": "cy", "at": 1}, op_id="1")
+    payroll.j.append("wages", {"to": "bob"}, op_id="2")
+    payroll.lose_disk()
+    payroll.j.append("wages", {"to": "cy", "at": 2}, op_id="1")
+    payroll.confirm(ignore_changes=["event"])
+    payroll.j.confirm_restored(ignore_changes=["request"])
+    assert payroll.recover() is None
+
+    payroll.j.append("wages", {"to": "ann"}, op_id="2")
+
+    payroll.refusal()
+
+
+@pytest.mark.parametrize("kinds,error", [("event", TypeError), (["events"], ValueError)])
+def test_invalid_kind_confirms_nothing(payroll: Payroll, kinds: Any, error: type[Exception]) -> None:
+    payroll.lose_disk()
+
+    with pytest.raises(error, match="ignore_changes"):
+        payroll.confirm(ignore_changes=kinds)
+    assert payroll.admin.status().restore_unconfirmed
+
+
+@pytest.mark.parametrize("has_run_others", [False, True])
+def test_wrong_repeat_never_becomes_the_logged_content(payroll: Payroll, has_run_others: bool) -> None:
+    payroll.j.append("wages", {"to": "bob"}, op_id="1")
+    payroll.lose_disk()
+    payroll.j.append("wages", {"to": "ann"}, op_id="1")
+    payroll.confirm()
+    if has_run_others:
+        payroll.j.effect("mail", run=str)
+    payroll.lose_disk()
+
+    payroll.j.append("wages", {"to": "ann" if has_run_others else "bob"}, op_id="1")
+    payroll.confirm(max_missing=10**9)
+
+    assert (payroll.recover() is not None) == has_run_others
+    assert payroll.paid == ["bob"]
+
+
+@pytest.mark.parametrize("digest", ["", '"content_digest": "[masked]", ', f'"content_digest": "{"0" * 24}", '])
+def test_logs_without_usable_digests_stop_nothing(payroll: Payroll, digest: str) -> None:
+    payroll.j.append("wages", {"to": "bob", "at": 1}, op_id="1")
+    payroll.lose_disk()
+    payroll.edit_log(r'"content_digest": "\w+", ', digest)
+    payroll.j.append("wages", {"to": "bob", "at": 2}, op_id="1")
+    payroll.confirm()
+
+    assert (payroll.recover(), payroll.paid) == (None, ["bob"])
+
+
+def test_logs_do_not_show_that_two_amounts_are_equal(open_journal: Callable[..., Journal], tmp_path: Path) -> None:
+    log = tmp_path / "wages.log"
+    for name in ("first", "second"):
+        j = open_journal(tmp_path / name, logger=json_logger(log))
+        j.append_all("wages", [("ann", {"cents": 987_654_321}), ("bob", {"cents": 987_654_321})])
+
+    lines = [json.loads(line) for line in log.read_text(encoding="utf-8").splitlines()]
+    digests = [line["content_digest"] for line in lines if line["event"] == "operation_committed"]
+    assert len({digest[:16] for digest in digests}) == len({digest[16:] for digest in digests}) == 4
+    assert "987654321" not in str(lines)
