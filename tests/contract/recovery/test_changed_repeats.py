@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import re
 import time
 from collections.abc import Callable
@@ -38,8 +39,7 @@ def pay_now(tx: Transaction, names: list[str]) -> None:
 
 
 def pay_staff(tx: Transaction) -> None:
-    """Pay one more employee after a restore, although the arguments are the same."""
-    pay(tx, ["bob", "cy"] if tx.read("hires") else ["bob"])
+    pay(tx, os.environ["STAFF"].split())
 
 
 class Payroll:
@@ -148,11 +148,14 @@ def test_longer_batch_stops_in_each_stream_that_the_logs_lack(payroll: Payroll) 
 
 
 @pytest.mark.parametrize("has_gap", [False, True])
-def test_additional_event_of_an_equal_command_stops_only_with_complete_logs(payroll: Payroll, has_gap: bool) -> None:
+def test_additional_event_of_an_equal_command_stops_only_with_complete_logs(
+    payroll: Payroll, monkeypatch: pytest.MonkeyPatch, has_gap: bool
+) -> None:
+    monkeypatch.setenv("STAFF", "bob")
     payroll.j.append("notes", {}, op_id="note")
     payroll.j.execute(pay_staff, key="may")
     payroll.lose_disk()
-    payroll.j.append("hires", {}, op_id="cy")
+    monkeypatch.setenv("STAFF", "bob cy")
     payroll.j.execute(pay_staff, key="may")
     if has_gap:
         payroll.edit_log(r'.*"op_id": "note".*\n', "")
@@ -198,7 +201,7 @@ def test_request_may_change_if_the_logged_attempt_did_nothing(payroll: Payroll) 
     def refuse() -> None:
         raise NotPerformed("down")
 
-    with pytest.raises(NotPerformed):
+    with pytest.raises(journal.EffectFailedError):
         payroll.j.effect("wage", run=refuse, request="bob")
     payroll.lose_disk()
     payroll.confirm()
