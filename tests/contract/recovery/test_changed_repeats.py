@@ -206,7 +206,21 @@ def test_request_may_change_if_the_logged_attempt_did_nothing(payroll: Payroll) 
     payroll.lose_disk()
     payroll.confirm()
 
-    assert payroll.j.effect("wage", run=lambda: "ann", request="ann") == journal.Accepted("ann", "run")
+    outcome = payroll.j.effect("wage", run=lambda: "ann", reconcile=refuse, request="ann")
+
+    assert outcome == journal.Accepted("ann", "run")
+
+
+def test_request_from_before_the_effect_was_cleared_does_not_count(payroll: Payroll) -> None:
+    payroll.j.effect("wage", run=lambda: "bob", request="bob")
+    payroll.j.clear_effect("wage", reason="it went to the wrong account")
+    payroll.j.effect("wage", run=lambda: "ann", request="ann")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    outcome = payroll.j.effect("wage", run=str, reconcile=lambda: "ann", request="ann")
+
+    assert outcome == journal.Accepted("ann", "reconcile")
 
 
 def test_equal_repeats_finish_with_another_actor_metadata_and_spelling_after_each_restore(payroll: Payroll) -> None:

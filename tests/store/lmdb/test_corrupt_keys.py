@@ -13,7 +13,7 @@ import zipfile
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 
 import pytest
@@ -43,8 +43,8 @@ def create(path: Path, rng: random.Random) -> None:
                 j.append(name, number, op_id=name)
 
 
-def flips(path: Path, rng: random.Random) -> Iterator[bytes]:
-    """Yield the data file with one changed byte in a key. A key in a branch page is a copy without the value."""
+def flips(path: Path, rng: random.Random) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a key, and the data file with a changed byte in that key. A branch page has a copy without the value."""
     content, rows = (path / "data.mdb").read_bytes(), read_rows(path)
     keys = [key for key in rows if key != HEADER_KEY]
     edges = [key for pair in pairwise(keys) if pair[0][0] != pair[1][0] for key in pair]
@@ -57,15 +57,22 @@ def flips(path: Path, rng: random.Random) -> Iterator[bytes]:
         changed = bytearray(node)
         changed[2 + offset] ^= mask
         in_leaf = content.replace(node + rows[key], changed + rows[key])
-        yield in_leaf
+        yield key, in_leaf
         in_branch = content.replace(node, changed).replace(changed + rows[key], node + rows[key])
         if in_branch != content:
-            yield in_branch
+            yield key, in_branch
 
 
 def check_order(snapshot: reader.Snapshot) -> None:
     keys = [key for key, value in snapshot.txn.cursor() if is_valid(key, value)]
     assert keys == sorted(set(keys)), "a valid row was written to the wrong place"
+
+
+def replace_and_delete(snapshot: reader.Snapshot, key: bytes) -> None:
+    snapshot.put(key, bytes(8))
+    check_order(snapshot)
+    snapshot.delete(key)
+    assert not any(each == key and is_valid(key, value) for each, value in snapshot.txn.cursor()), "a row has stayed"
 
 
 def use(path: Path, finished: list[journal.Key]) -> None:
@@ -83,16 +90,18 @@ def use(path: Path, finished: list[journal.Key]) -> None:
                     j.step(f"step {key}", lambda: 1)
 
     assert runs <= Counter(NEW_KEYS), "an effect has run again"
-    with environment.open_private(str(path / "data.mdb"), readonly=True) as private:
-        private.run(check_order)
 
 
 def try_flips(path: Path, rng: random.Random, count: int) -> None:
     with journal.open(path, readonly=True) as j:
         finished: list[journal.Key] = [record.key for record in j.effects(phase="accepted")]
-    for content, _ in zip(flips(path, rng), range(count), strict=False):
+    for key, content in islice(flips(path, rng), count):
         (path / "data.mdb").write_bytes(content)
         use(path, finished)
+        with environment.open_private(str(path / "data.mdb"), readonly=False) as private:
+            private.run(check_order)
+            with contextlib.suppress(journal.errors.CorruptRecordError):
+                private.run(replace_and_delete, key, write=True)
 
 
 @pytest.mark.slow

@@ -144,7 +144,7 @@ def test_receipts_of_a_busy_owner_are_deleted(open_journal: Open, postgres_url: 
         commit(j, step(str(number)))
         commit(j, step("0"))  # leaves no receipt
 
-    assert sql(postgres_url, "SELECT count(*) FROM receipts") == [(6,)]
+    assert sql(postgres_url, "SELECT count(*) FROM receipts") == [(7,)]  # The first commit stored the secret.
 
 
 def test_opening_deletes_expired_owners_unless_they_are_needed(open_journal: Open, postgres_url: str) -> None:

@@ -44,6 +44,7 @@ _CONTENT_BYTES: Final = 4
 """These miss one change in four billion."""
 _COMMAND_EVENT_ID: Final = re.compile(r"((?:[^#]|##)*+)(?:#\d+)?")
 """The ID of a command's event has the command's key, with each `#` doubled, and may end with a number."""
+_MATCHES_NOTHING: Final = _store.encode("")
 _decode_normalized: Final = msgspec.json.Decoder(float_hook=normalize_float).decode
 
 
@@ -90,33 +91,37 @@ def remember(digests: list[str], reader: _store.Reader, _: object) -> _store.Wri
     rows = {row.key: row.value for row in reader.get(keys) if row}
     for key, value in zip(keys, map(_store.encode, digests), strict=True):
         is_only_content = rows.get(key, value) == value
-        rows[key] = value if is_only_content else _store.encode("")
+        rows[key] = value if is_only_content else _MATCHES_NOTHING
     return _store.Write(rows=list(rows.items()))
 
 
 def find(reader: _store.Reader, secret: bytes, restore: RestoredRow, call: EffectCall) -> list[Change]:
     """Return the parts of a call's work that differ from the old logs, unless an operator has allowed that."""
-    request = None
+    request_match = None
     was_attempted = call.logged is not None and (call.logged.may_have_happened or bool(call.logged.failure))
     if was_attempted and call.request:
-        request = _compare(reader, _request_digest(secret, call.encoded_key, call.request))
-    event, command = (_compare(reader, digest_of(secret, each)) for each in _read_origin(reader, call.event))
+        request_match = _compare(reader, _request_digest(secret, call.encoded_key, call.request))
+    event, command = _read_origin(reader, call.event)
+    event_match = _compare(reader, digest_of(secret, event))
+    command_match = _compare(reader, digest_of(secret, command))
 
     # A command may put the time in its events. The effect's `request` then shows that the difference does not matter.
-    is_explained = command == "same" and request == "same"
+    is_explained = command_match == "same" and request_match == "same"
     # With other arguments, the content of a lost event may have moved to an event that has a new ID.
-    is_from_other_command = command == "other" and event != "same"
-    is_additional = command == "same" and event is None and restore.has_complete_logs
-    found: dict[Change, bool] = {
-        "event": event == "other" and not is_explained,
-        "request": request == "other",
+    is_from_other_command = command_match == "other" and event_match != "same"
+    is_additional = command_match == "same" and event_match is None and restore.has_complete_logs
+    has_changed: dict[Change, bool] = {
+        "event": event_match == "other" and not is_explained,
+        "request": request_match == "other",
         "command": is_from_other_command or is_additional,
     }
-    return [kind for kind in CHANGES if found[kind] and call.event_position > restore.ignored_changes.get(kind, -1)]
+    # A call without an event has the position 0, so any such confirmation covers it.
+    ignored = {kind for kind, head in restore.ignored_changes.items() if call.event_position <= head}
+    return [kind for kind in CHANGES if has_changed[kind] and kind not in ignored]
 
 
 def _compare(reader: _store.Reader, digest: str | None) -> Literal["same", "other"] | None:
-    """Compare a digest with the logged one for its ID. Return `None` if there is none."""
+    """Compare a digest with the logged one for its ID. Return `None` if the logs lack that ID."""
     logged = None if digest is None else _store.read_value(reader, _row_key(digest), str)
     if logged is None:
         return None
@@ -130,10 +135,11 @@ def _read_origin(reader: _store.Reader, event: Committed | None) -> tuple[object
     match = _COMMAND_EVENT_ID.fullmatch(event.op_id)
     key = encode_key((COMMAND_KEY_PART, match[1].replace("##", "#") if match else ""))
     row, step = reader.get([_store.identity_key(event.stream, event.epoch, event.op_id), step_row_keys(key)[0]])
-    # A plain event can have a command's key as its ID.
-    if step is None or step.record.value == ERASED or event.position not in event_positions(step):
-        return row and row.record, None
-    return row and row.record, step.record
+    record = None if row is None else row.record
+    if step is None or step.record.value == ERASED:
+        return record, None
+    is_from_command = event.position in event_positions(step)  # A plain event can have a command's key as its ID.
+    return record, step.record if is_from_command else None
 
 
 def error_for(call: EffectCall, found: Sequence[Change]) -> EffectConflictError:
