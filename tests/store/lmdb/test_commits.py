@@ -235,6 +235,7 @@ def test_replaced_data_file_closes_a_readonly_store(golden: Path, open_store: Op
 
 @pytest.mark.parametrize("now, error", [(1.5, TypeError), (-1, ValueError), (2**63, ValueError)])
 def test_invalid_clock_value_is_never_written(golden: Path, now: Any, error: type[Exception]) -> None:
+    journal.open(golden).close()  # This adds the secret for the logs.
     before = read_rows(golden)
     for directory in (golden, golden.parent / "new"):
         with pytest.raises(error), journal.open(directory, clock=lambda: now) as j:
