@@ -13,16 +13,18 @@ import zipfile
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial
-from itertools import islice, pairwise
+from itertools import islice, pairwise, product
 from pathlib import Path
 
 import pytest
 
 import journal
 from journal._storage.lmdb import environment, reader
-from journal._storage.lmdb.format import HEADER_KEY, is_valid
+from journal._storage.lmdb.format import HEADER_KEY, is_valid, with_checksum
+from journal._store import META
+from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import read_rows
-from tests.support.stubs import RecordingLogger
+from tests.support.stubs import Boom, RecordingLogger
 
 RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc5/lmdb.zip"
 NEW_KEYS = [f"{letter}-new" for letter in "amz"]
@@ -100,7 +102,7 @@ def try_flips(path: Path, rng: random.Random, count: int) -> None:
         use(path, finished)
         with environment.open_private(str(path / "data.mdb"), readonly=False) as private:
             private.run(check_order)
-            with contextlib.suppress(journal.errors.CorruptRecordError):
+            with contextlib.suppress(CorruptRecordError):
                 private.run(replace_and_delete, key, write=True)
 
 
@@ -116,6 +118,35 @@ def test_flipped_key_makes_no_effect_run_again(tmp_path: Path, seed: int) -> Non
 @pytest.mark.slow
 def test_flipped_key_in_a_journal_of_the_previous_release_makes_no_effect_run_again(tmp_path: Path) -> None:
     try_flips(unpack_release(tmp_path), random.Random(0), 25)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count,padding", [(3, 0), (6, 0), (11, 480)], ids=["three rows", "six rows", "branch page"])
+def test_write_beside_a_flipped_key_is_refused_or_right(tmp_path: Path, count: int, padding: int) -> None:
+    """The keys are so dense that a flipped one often equals another, or the one that is written."""
+    keys = [META + b"key" + bytes([number]) + bytes(padding) for number in range(2 * count + 1)]
+    stored = {key: with_checksum(key, bytes(8)) for key in keys[1::2]}
+    journal.open(tmp_path, logger=RecordingLogger()).close()
+    file = tmp_path / "data.mdb"
+    with environment.open_private(str(file), readonly=False) as private:
+        private.run(reader.Snapshot.put_rows, stored.items(), write=True)
+    content = file.read_bytes()
+
+    def write_and_undo(snapshot: reader.Snapshot, key: bytes, value: bytes) -> None:
+        snapshot.put_rows([(key, value)])
+        check_order(snapshot)
+        for each, expected in (stored | {key: value}).items():
+            with contextlib.suppress(CorruptRecordError):
+                assert snapshot.search([each]).get(each, b"") == expected
+        raise Boom
+
+    for old, new in product(stored, keys):
+        file.write_bytes(content.replace(old + stored[old], new + stored[old]))
+        with environment.open_private(str(file), readonly=False) as private:
+            for key in keys:
+                for value in (with_checksum(key, b"new value"), b""):
+                    with pytest.raises((Boom, CorruptRecordError)):
+                        private.run(write_and_undo, key, value, write=True)
 
 
 def unpack_release(directory: Path) -> Path:
