@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shlex
 import signal
 import socket
@@ -30,7 +31,7 @@ from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/start/server.md"
 BLOCKS = list(read_blocks(PAGE))
-CREATE, KILL, CRASH_TEST, DEPLOY = [block for block in BLOCKS if block.language == "console"]
+CREATE, KILL, FAILURE, CRASH_TEST, DEPLOY = [block for block in BLOCKS if block.language == "console"]
 
 
 def shell(command: str) -> subprocess.CompletedProcess[str]:
@@ -121,6 +122,23 @@ def test_each_order_is_charged_once_through_kills_and_a_deployment() -> None:
 
         assert read("charges.txt") == "order-5 500\norder-6 700\n"
         assert cli.run("status", "disk1/shop.journal").exit_code == 0
+
+
+def test_other_orders_are_paid_while_one_fails() -> None:
+    create_journal()
+    [line] = re.findall(r"Add `(assert .*?)` as the first line", PAGE.read_text(encoding="utf-8"))
+    edit("bank.py", '    crash_if_requested("before")', f'    {line}\n    crash_if_requested("before")')
+    Path("charges.txt").touch()
+    *requests, charges, status = read_commands(FAILURE)
+
+    with serve("server:api") as (_, client):
+        address = client.base_url.netloc.decode()
+        for command, expected in requests:
+            check_output(FAILURE, expected, run(command, address))
+        wait_until(lambda: read("charges.txt") and "consumer_failed" in read("shop.log"))
+
+        for command, expected in (charges, status):
+            check_output(FAILURE, expected, run(command, address))
 
 
 def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
