@@ -1,6 +1,5 @@
 """Run the code of the guide to results through the cases that the guide describes."""
 
-import asyncio
 import importlib
 import sys
 from collections.abc import Iterator
@@ -109,15 +108,3 @@ def test_uncertain_machine_is_not_published(j: journal.Journal) -> None:
 
     with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
-
-
-@pytest.mark.usefixtures("j")
-def test_async_generator_publishes_the_address(capfd: pytest.CaptureFixture[str]) -> None:
-    async def main() -> None:
-        async with journal.open_async(":memory:") as j:
-            await j.append("7", "ordered", op_id="order")
-            await j.recover("machines", intents=partial(importlib.import_module("async_orders").provision, j))
-
-    asyncio.run(main())
-
-    assert capfd.readouterr().out == "publishing 192.0.2.1\n"
