@@ -1,6 +1,6 @@
 """The edits that the program of each release needs in order to run on the current version.
 
-Users have to make the same edits, so CHANGELOG.md must describe each of them. For the steps up to 1.0.0rc4, it names
+Users have to make the same edits, so CHANGELOG.md must describe each of them. For the steps up to 1.0.0rc5, it names
 an earlier version of itself.
 """
 
