@@ -19,6 +19,7 @@ CHECKSUMS = {
     "v1.0.0rc3": "b830130a9bc040bbf890d01c3c3228a1914a36eca9e2fddc1748de5ff676cd11",
     "v1.0.0rc4": "82564e066171a70019c22a555531bffab205f84b080b810a9620130231e7c926",
     "v1.0.0rc5": "e2778fbf8fe508afe82a839df93c4db5005b3a8bbd2e2c3d2c1b3e3282399aee",
+    "v1.0.0rc6": "e2f79be13cdf8035e134df8ba33458f4d8e2e29a5cb3ebb6f89da9c63479d5e4",
 }
 
 AGENT_FIXTURE = ("v1.0.0rc3", "agent")
