@@ -10,9 +10,11 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -34,6 +36,8 @@ CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND, DELETE_AND_RESTORE = [
 
 class Endpoints(ThreadingHTTPServer):
     """Has a path for each tenant. Bob's endpoint is unavailable at first."""
+
+    request_queue_size = 128
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Receiver)
@@ -252,6 +256,57 @@ def test_malformed_or_missing_url_stops_no_other_tenant_and_needs_no_restart(end
         stop(sender)
 
     assert {tenant: len(keys) for tenant, keys in endpoints.keys.items()} == {"ann": 2, "bob": 1, "cy": 1}
+
+
+@pytest.mark.slow(nightly=True)
+def test_live_tenants_are_served_for_forty_days_and_the_disk_is_flat_once_the_alarm_is_answered(
+    endpoints: Endpoints,
+) -> None:
+    live = [f"firm{number}" for number in range(100)]
+    endpoints.statuses |= dict.fromkeys(live, HTTPStatus.OK)
+    endpoints.statuses |= {"hanging": HTTPStatus.PROCESSING, "throttling": HTTPStatus.TOO_MANY_REQUESTS}
+    endpoints.keys |= {tenant: [] for tenant in endpoints.statuses}
+    endpoints.register(*endpoints.statuses)
+    failing = ["bob", "hanging", "throttling", "removed"]
+    # The length of this file is the number of days that have passed.
+    days = Path("days")
+    days.touch()
+    edit("sender.py", "import signal", "import os, signal, time")
+    edit("sender.py", "=MIRROR", "=MIRROR, clock=lambda: time.time_ns() + os.path.getsize('days') * 86_400 * 10**9")
+    edit("sender.py", "= 24 * 3600", "= 0.2")
+    edit("deliveries.py", "timeout(10)", "timeout(2 if tenant == 'hanging' else 10)")
+    edit("sender.py", "initial=0.02, maximum=0.02", "initial=1, maximum=1")
+
+    def now() -> int:
+        return time.time_ns() + days.stat().st_size * 86_400 * 10**9
+
+    alarms, sizes = [], []
+    by: dict[str, Any] = {"actor": "eve", "reason": "gone"}
+    with python("sender.py") as sender, journal.open(JOURNAL, clock=now) as j:
+        for day in range(40):
+            os.truncate(days, day)
+            events = [append(j, tenant, f"day-{day}") for tenant in [*failing, *live]]
+            for event in events[len(failing) :]:
+                wait_for_delivery(j, event)
+            status = Admin(j).status()
+            # After a jump of the clock, the hanging request can look like a hung call, so ask for the week's alarm.
+            if failing and status.needs_operator and any(each.is_stuck for each in status.cursors[0].waiting):
+                alarms.append(day)
+                while failing:
+                    Admin(j).dismiss_stream("deliver", f"hooks/{failing.pop()}", force=True, **by)
+            if day == 20:  # The last request of the hanging tenant has ended by now.
+                for effect in Admin(j).attention():
+                    Admin(j).resolve(effect.record.key, journal.NotPerformed("gone"), **by)
+            if day >= 20:
+                wait_until(partial(lambda op_id: j.find("hooks/firm99", op_id) is None, f"day-{day - 9}"))
+            sizes.append(j.stats())
+        assert not Admin(j).status().needs_operator
+        stop(sender)
+
+    assert [len(endpoints.keys[tenant]) for tenant in live] == [40] * len(live)
+    assert alarms == [7]
+    assert max(each.operations for each in sizes[22:]) <= 10 * len(live)
+    assert sizes[-1].used_bytes <= 2 * sizes[20].used_bytes  # A slow reader can keep free pages from being reused.
 
 
 def test_only_the_status_of_a_response_is_read(endpoints: Endpoints) -> None:
