@@ -20,10 +20,10 @@ import pytest
 
 import journal
 from journal._storage.lmdb import environment, reader
-from journal._storage.lmdb.format import HEADER_KEY, is_valid, with_checksum
+from journal._storage.lmdb.format import HEADER_KEY, is_valid, log_key, with_checksum
 from journal._store import META
 from journal.errors import CorruptRecordError
-from tests.support.lmdb_files import read_rows
+from tests.support.lmdb_files import flip, read_rows
 from tests.support.stubs import Boom, RecordingLogger
 
 RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc5/lmdb.zip"
@@ -147,6 +147,22 @@ def test_write_beside_a_flipped_key_is_refused_or_right(tmp_path: Path, count: i
                 for value in (with_checksum(key, b"new value"), b""):
                     with pytest.raises((Boom, CorruptRecordError)):
                         private.run(write_and_undo, key, value, write=True)
+
+
+def test_record_is_not_written_again_beside_a_corrupt_one(tmp_path: Path) -> None:
+    """A compaction deletes a record and inserts it again, which could put it on the wrong side of a flipped key."""
+    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+        j.append_all("orders", [("1", 1), ("2", 2)])
+    rows = read_rows(tmp_path)
+    flip(tmp_path, log_key(1) + rows[log_key(1)], 8 + 1)  # Its value is corrupt, so its key cannot be trusted either.
+
+    def rewrite(snapshot: reader.Snapshot) -> None:
+        snapshot.delete(log_key(2))
+        snapshot.put_value(log_key(2), rows[log_key(2)])
+
+    file = str(tmp_path / "data.mdb")
+    with environment.open_private(file, readonly=False) as private, pytest.raises(CorruptRecordError):
+        private.run(rewrite, write=True)
 
 
 def unpack_release(directory: Path) -> Path:
