@@ -117,6 +117,7 @@ class Incident(Collector):
             "--error": "down",
             "--find": "TR-1",
             "--handler": "collect",
+            "--ignore-changes": "event",
             "--last": 10,
             "--limit": 1,
             "--log": "operator.log",
