@@ -10,7 +10,7 @@ from zlib import crc32
 from journal import Committed, Intent, Retry
 from journal._core.consumers.progress.failures import FatalError
 from journal._core.log.cursors import read_cursor
-from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
+from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
 from journal._store import Row
 from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
@@ -107,9 +107,14 @@ class ConsumerSimulation(EffectSimulation):
         if len(self.writes) > writes:
             self._check_cursors()
 
+    def check_commit(self, rows: list[Row]) -> None:
+        # A lookup after a restore commits the intent of the lost attempt together with its outcome, and starts nothing.
+        self._is_probe = getattr(rows[-1].record, "via", None) is VIA_RECONCILE
+
     def check_record(self, process: Process, row: Row) -> None:
         entry = row.record
-        if isinstance(entry, StoredEffectEvent) and (entry.phase, entry.consumer) == (INTENT, CURSOR):
+        is_intent = isinstance(entry, StoredEffectEvent) and (entry.phase, entry.consumer) == (INTENT, CURSOR)
+        if is_intent and not self._is_probe:
             self.waiting.check_intent(entry)
 
     def events(self, through: int | None = None) -> list[Row]:
