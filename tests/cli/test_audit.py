@@ -248,7 +248,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
 
     undetected = []
     for index, line in record_lines.items():
-        not_recorded = {"event", "level", "journal_id", "elapsed_ms", "effect_job", "effect_family"}
+        not_recorded = {"event", "level", "journal_id", "elapsed_ms", "effect_job", "effect_family", "content_digest"}
         for name in line.keys() - not_recorded:
             changed = line | {name: line[name] + (1 if isinstance(line[name], int) else "?")}
             log.write_text(

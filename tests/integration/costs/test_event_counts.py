@@ -448,6 +448,6 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
         journal.open(postgres_url, events=events, **options).close()
         return counts.copy()
 
-    assert cost()["commits"] == 1
+    assert cost()["commits"] == 2  # for the types, and for the secret of the logs
     assert cost()["commits"] == 0
     assert cost()["trips"] == cost(check_types="off")["trips"] + 1
