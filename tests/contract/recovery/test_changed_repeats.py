@@ -139,7 +139,7 @@ def test_longer_batch_stops_in_each_stream_that_the_logs_lack(payroll: Payroll) 
     payroll.confirm(look_up_for=0)
     payroll.j.execute(pay_separately, ["ann", "bob"], key="may#1")
 
-    options = {"intents": payroll.intents, "concurrency": 4, "retry": Retry(initial=3600)}
+    options: dict[str, Any] = {"intents": payroll.intents, "concurrency": 4, "retry": Retry(initial=3600)}
     with payroll.j.consumer("wages", **options):
         wait_until(lambda: payroll.lookups and payroll.admin.status().cursors[0].waiting)
 
