@@ -92,6 +92,9 @@ class Tenants:
         """Wait until the consumer has saved these numbers. By default, only the failed events wait."""
         wanted = (blocked, blocked if deferred is None else deferred)
         counts = attrgetter("blocked_groups", "deferred_events")
+        # In an outage, streams are tried one at a time. So that a slow machine has time, each hundred gets a timeout.
+        for count in range(100, blocked, 100):
+            wait_until(partial(lambda least: self.status().blocked_groups >= least, count), is_expensive=True)
         wait_until(lambda: counts(self.status()) == wanted, is_expensive=blocked > 100)
         return self.status()
 
