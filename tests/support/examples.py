@@ -8,7 +8,7 @@ import queue
 import socket
 import time
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import timedelta
 from multiprocessing.process import BaseProcess
 from typing import Any, NamedTuple, Self
@@ -30,12 +30,14 @@ TIMEOUT_SECONDS = 120
 class Kill(NamedTuple):
     """Kills the next worker that causes one of `EVENTS`, before it gets a response.
 
-    With a `description`, only such events count. The first `skip` of them are ignored.
+    With a `description`, only such events count, and those with a description in `spared` never do. The first `skip`
+    of the counted ones are ignored.
     """
 
     event: str
     description: str | None = None
     skip: int = 0
+    spared: Collection[str] = ()
 
 
 class SharedClock:
@@ -187,7 +189,7 @@ class Example(contextlib.ExitStack):
         if not self.planned:
             return
         kill = self.planned[0]
-        if event != kill.event or kill.description not in (None, description):
+        if event != kill.event or kill.description not in (None, description) or description in kill.spared:
             return
         if kill.skip:
             self.planned[0] = kill._replace(skip=kill.skip - 1)
