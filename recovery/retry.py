@@ -19,7 +19,8 @@ class Retry:
 
     Attributes:
         attempts: The maximum number of runs, including the first and any interrupted ones. Failed `reconcile` lookups
-            are counted separately, and have the same limit.
+            are counted separately, and have the same limit. A consumer that has used them up is marked as stuck, and
+            keeps retrying.
         initial: The delay after the first failure.
         factor: Multiplies the delay after each further failure. At least 1.
         maximum: The longest delay.
