@@ -34,24 +34,34 @@ def figure(cell: str) -> str:
     return two_digits(float(number.replace(",", "")))
 
 
-def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
-    results = [path.read_text(encoding="utf-8") for path in (ROOT / "benchmarks/results").glob("*.md")]
+def measured_version(*suites: str) -> str:
+    results = [read(f"benchmarks/results/{suite}.md") for suite in suites]
     [version] = {text.split("Measured with version ")[1].split()[0] for text in results}
+    return version
 
-    assert f"were measured with {version} " in prose(COMPARISON)
-    assert f"were measured with {version} " in prose(JOBS)
+
+def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
+    assert f"were measured with {measured_version('default', 'tenants', 'tail', 'recover')} " in prose(COMPARISON)
+    assert f"With {measured_version('mirror')}, five seconds" in prose(COMPARISON)
+    assert f"measured with {measured_version('lock')} in short runs" in prose(COMPARISON)
+    assert f"were measured with {measured_version('events', 'jobs', 'reactions', 'unit', 'lock')} " in prose(JOBS)
+
+
+def test_delays_beside_failing_tenants_match() -> None:
+    *rows, _thread_pool = saved("tenants", "A few failing tenants")
+    results = [[system, median, tail, threads] for system, median, tail, _, threads, *_ in rows]
+    _, median, tail, _ = results[0]
+
+    assert table(COMPARISON, "### A few failing tenants") == results
+    for page in ("README.md", "docs/guides/consumers.md"):
+        assert f"within {median} ms, and 99% within {tail} ms" in prose(page)
 
 
 def test_delays_with_slow_effects_match() -> None:
-    results = [row[:5] for row in saved("tail", "A few slow effects") if row[0] != "A thread pool"]
-    ours, theirs, ours_failing, theirs_failing = results
-    readme = prose("README.md")
+    ours, theirs = [row for row in saved("tail", "A few slow effects") if row[1] == "0.2%"]
 
-    assert table(COMPARISON, "### A few slow effects") == results
-    assert f"within {ours[2]} ms, and 99% within {ours[4]} ms" in readme
-    assert f"When {ours_failing[1]} also failed once, that last figure rose to {ours_failing[4]} ms" in readme
-    assert f"needed {theirs[4]} ms either way" in readme
-    assert theirs_failing[4] == theirs[4]
+    assert f"median delay was {ours[2]} ms, against {theirs[2]} in" in prose(COMPARISON)
+    assert f"99th percentile was {ours[4]} ms, against {theirs[4]}." in prose(COMPARISON)
 
 
 def test_every_ratio_to_the_previous_release_is_quoted() -> None:
@@ -94,7 +104,7 @@ def test_every_ratio_with_equal_work_is_quoted() -> None:
 
 
 def test_price_of_a_mirror_matches() -> None:
-    alone, shared = (figure(row[-1]) for row in saved("default", "The price of a mirror"))
+    alone, shared = (row[-1].split("**")[1] for row in saved("default", "The price of a mirror"))
 
     assert f"took {alone} times as long for one caller, and {shared} times" in prose(COMPARISON)
 
