@@ -102,16 +102,16 @@ def test_stream_of_recover_is_given_up_and_resent_between_calls(tenants: Tenants
     assert tenants.sent == ["bob-1", *ANN]
 
 
-def test_event_in_doubt_is_given_up_only_with_force_and_is_never_repeated(tenants: Tenants) -> None:
+def test_stream_with_an_event_in_doubt_is_given_up_only_with_force_and_is_never_repeated(tenants: Tenants) -> None:
     tenants.lose_answers("ann")
     tenants.append(*ANN)
     with tenants.running(retry=EAGER):
         wait_until(lambda: tenants.status().reason == "uncertain")
         tenants.errors.clear()
 
-        assert give_up(tenants) == (4, 1, 1)
-        assert tenants.wait_for(blocked=1).op_id == "ann-1"
-        assert give_up(tenants, force=True) == (1, 1, 0)
+        assert give_up(tenants) == (0, 1, 5)
+        assert tenants.wait_for(blocked=1, deferred=5).op_id == "ann-1"
+        assert give_up(tenants, force=True) == (5, 1, 0)
         tenants.catch_up()
         assert [each.op_id for each in tenants.admin.attention()] == ["ann-1"]
 
@@ -250,7 +250,9 @@ def test_giving_up_ends_if_the_failed_event_succeeds_meanwhile(
     assert tenants.sent == ANN
 
 
-def test_event_whose_retry_starts_meanwhile_is_not_given_up(tenants: Tenants, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_event_whose_retry_starts_meanwhile_keeps_its_successor(
+    tenants: Tenants, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def start_retry() -> None:
         tenants.during["ann-1"] = slow
         tenants.errors.clear()
@@ -264,12 +266,11 @@ def test_event_whose_retry_starts_meanwhile_is_not_given_up(tenants: Tenants, mo
         tenants.wait_for(blocked=1, deferred=2)
         before_commit(monkeypatch, 1, start_retry)
 
-        assert give_up(tenants) == (1, 0, 1)
+        assert give_up(tenants) == (0, 0, 2)
 
         slow.open()
         tenants.catch_up()
-        assert resend(tenants, dry_run=True) == (1, 0, 0)
-    assert tenants.sent == ["ann-1"]
+    assert tenants.sent == ANN[:2]
 
 
 def test_stream_is_not_given_up_once_a_retry_has_got_past_its_failure(tenants: Tenants) -> None:

@@ -351,9 +351,9 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
             assert "journal cursor" not in output
             preview = printed_command(output[output.index("To count") :], "skip")
-            assert "Without force, that leaves out 1 event" in terminal.execute(preview, 0)
-            assert "dismissed 1 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
-            terminal.paste(output, "skip")
+            assert "Without force, that leaves out 2 events" in terminal.execute(preview, 0)
+            assert "dismissed 0 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
+            assert "dismissed 2 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone", "--force"], 0)
 
             assert tenants.wait_for(blocked=1).op_id == "ann-1"
             refusal = terminal.execute(["store", "compact", j.path, "bob", f"--through={tenants.at['bob-1']}"], 2)
