@@ -71,7 +71,7 @@ _RETRYING_ADVICE: Final = {
 UNORDERED_ADVICE: Final = "No later event of any stream starts, because ordered_by cannot place this one in a group."
 BOUND_ADVICE: Final = (
     "No new event of any stream starts, because too many effects may have happened. "
-    "Fix the cause of their failures, or check the provider and resolve them."
+    "Fix the cause of their failures, or check the provider and resolve them. A higher concurrency allows more."
 )
 PAUSED_ADVICE: Final = "It is paused, so no effect starts and no retry runs until you resume it."
 HELD_ADVICE: Final = "The retry of this event has failed, and later events wait for it. Retry or dismiss it."
