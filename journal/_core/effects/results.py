@@ -5,19 +5,16 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
-import msgspec
-
 from journal._codec.keys import encode_key
-from journal._codec.payloads import TypeMismatchError
-from journal._core.effects import ledger
-from journal._core.effects.calls import unreadable_result
+from journal._core.effects import duplicates, ledger
+from journal._core.effects.calls import load_result
 from journal._core.effects.reading import read_late_events
 from journal._core.effects.restore import logged_effects
 from journal._core.effects.steps import step_row_keys
 from journal._core.requests import Context, Read, Steps
-from journal._format.records import ACCEPTED, ERASED, VIA_RESOLVE
+from journal._format.records import ACCEPTED, VIA_RESOLVE
 from journal._store import Reader, read_restored
-from journal.errors import CorruptRecordError, EffectPrunedError, EffectUnresolvedError, Key
+from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 
 _IS_STEP: Final = "this is the key of a step; read its result with step_result()"
 _IS_UNKNOWN: Final = (
@@ -40,13 +37,8 @@ def result(ctx: Context, key: Key, returns: object) -> Steps[Any]:
     state = yield from Read(partial(_read_accepted, key, encode_key(key)))
     if state.record.proof is None:
         raise CorruptRecordError(state.position, "an accepted effect has no result", key)
-    if state.record.proof == ERASED:
-        raise EffectPrunedError(key, state.position)
-    try:
-        return codec.load(state.record.proof)
-    except (TypeMismatchError, msgspec.DecodeError) as error:
-        is_resolved = state.record.via is VIA_RESOLVE
-        raise unreadable_result(key, codec, state.position, error, is_resolved=is_resolved) from error
+    is_resolved = state.record.via is VIA_RESOLVE
+    return load_result(key, codec, state.position, state.record.proof, is_resolved=is_resolved)
 
 
 def _read_accepted(key: Key, encoded_key: bytes, reader: Reader) -> ledger.State:
@@ -72,5 +64,5 @@ def _read_accepted(key: Key, encoded_key: bytes, reader: Reader) -> ledger.State
 def _may_have_succeeded(reader: Reader, key: Key, refused: ledger.State) -> bool:
     """Return whether an attempt other than the refused one may have happened."""
     has_lost_attempt = logged_effects.read_row(reader, key) is not None
-    late_outcomes = [row.record.reason for row in read_late_events(reader, refused.record.key)]
-    return refused.record.may_have_happened or has_lost_attempt or ACCEPTED.label in late_outcomes
+    has_late_success = any(duplicates.is_success(row.record) for row in read_late_events(reader, refused.record.key))
+    return refused.record.may_have_happened or has_lost_attempt or has_late_success
