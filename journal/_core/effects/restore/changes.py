@@ -21,7 +21,7 @@ from journal import _store
 from journal._codec.canonical import encode_sorted, normalize_float
 from journal._codec.keys import encode_key
 from journal._core.effects.calls import EffectCall
-from journal._core.effects.steps import event_positions, step_row_keys
+from journal._core.effects.steps import command_key_in, event_positions, step_row_keys
 from journal._format.records import (
     COMMAND_KEY_PART,
     ERASED,
@@ -42,8 +42,6 @@ DIGEST: Final = re.compile("[0-9a-f]{24}")
 _ID_BYTES: Final = 8
 _CONTENT_BYTES: Final = 4
 """These miss one change in four billion."""
-_COMMAND_EVENT_ID: Final = re.compile(r"((?:[^#]|##)*+)(?:#\d+)?")
-"""The ID of a command's event has the command's key, with each `#` doubled, and may end with a number."""
 _MATCHES_NOTHING: Final = _store.encode("")
 _decode_normalized: Final = msgspec.json.Decoder(float_hook=normalize_float).decode
 
@@ -132,8 +130,7 @@ def _read_origin(reader: _store.Reader, event: Committed | None) -> tuple[object
     """Return the records of an event and of the command that has stored it. Each may be `None`."""
     if event is None:
         return None, None
-    match = _COMMAND_EVENT_ID.fullmatch(event.op_id)
-    key = encode_key((COMMAND_KEY_PART, match[1].replace("##", "#") if match else ""))
+    key = encode_key((COMMAND_KEY_PART, command_key_in(event.op_id)))
     row, step = reader.get([_store.identity_key(event.stream, event.epoch, event.op_id), step_row_keys(key)[0]])
     record = None if row is None else row.record
     if step is None or step.record.value == ERASED:
