@@ -10,7 +10,6 @@ ID, and so stops nothing.
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final, Literal, get_args
@@ -20,6 +19,7 @@ import msgspec
 from journal import _store
 from journal._codec.canonical import encode_sorted, normalize_float
 from journal._codec.keys import encode_key
+from journal._codec.text import format_location
 from journal._core.effects.calls import EffectCall
 from journal._core.effects.steps import command_key_in, event_positions, step_row_keys
 from journal._format.records import (
@@ -146,7 +146,7 @@ def error_for(call: EffectCall, found: Sequence[Change]) -> EffectConflictError:
         reason = f"{problem} command, with other arguments or events, under the same key"
     else:
         store = call.ctx.store
-        path = '"$JOURNAL_URL"' if store.is_remote else shlex.quote(store.location)
+        path = format_location(store.location, is_remote=store.is_remote)
         reason = (
             f"{problem} {' and '.join(found)} under the same ID; if the difference is harmless, such as a timestamp, "
             f"run `journal store confirm-restored {path} --ignore-changes {','.join(found)} --reason harmless`"
