@@ -34,15 +34,14 @@ class KnownActions:
         self._cache = ctx.action_indexes
         self._skips: list[int] = []
 
-    def read(self, reader: _store.Reader) -> bool:
-        """Read the new actions. Return whether the cursor has any."""
+    def read(self, reader: _store.Reader) -> None:
+        """Read the new actions, and make intents fail after a further one."""
         self._cache = self._ctx.action_indexes  # After a failover, this is another one.
         index = cursor_actions.read_index(reader, self._name, self._cache)
         if index.passed is not self.index.passed:
             self._skips = sorted(index.passed)
         self.index = index
         self.fence = cursor_actions.action_key(self._name, index.count)
-        return index.count > 0
 
     @property
     def is_paused(self) -> bool:
