@@ -92,7 +92,7 @@ class LogSelection:
     def _pages_backwards(self, reader: Reader, stream: str) -> Iterator[list[Committed]]:
         """Read ever earlier ranges of the stream, and reverse each of them."""
         epoch = read_epoch(reader, stream)
-        end = max(self._after, epoch.start, epoch.last_dropped)
+        end = max(self._after, epoch.hidden_through)
         through = reader.last_operation(stream, max(self._through, 0))
         limit, size = self._limit, min(self._limit, PAGE_RECORDS)
         while limit and through > end:
