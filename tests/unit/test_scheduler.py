@@ -58,6 +58,21 @@ class Consumer:
         return seconds
 
 
+def test_nothing_is_due_after_the_last_failed_event_has_settled_early() -> None:
+    consumer = Consumer(4)
+    consumer.add("a")
+    consumer.start()
+    consumer.fail(1)
+    consumer.scheduler.set_backoff(1, Backoff(consumer.now, 0))
+    assert consumer.start() == [1]
+    consumer.settle(1)
+
+    consumer.now += 2 * HOUR
+
+    assert consumer.start() == []
+    assert consumer.scheduler.next_due() == math.inf
+
+
 def after_an_outage(*keys: Hashable) -> Consumer:
     """Return a consumer with two workers, whose events 1 and 2 have failed."""
     consumer = Consumer(2)
@@ -479,6 +494,13 @@ class AnyHistory(RuleBasedStateMachine):
                 self.start()
 
     def start(self) -> None:
+        for _ in range(len(self.postponed) + 2):  # A sweep can take one pass for each postponed event.
+            self.take_turns()
+            if self.scheduler.next_due() > self.consumer.now:
+                return
+        pytest.fail("the consumer would never sleep")
+
+    def take_turns(self) -> None:
         consumer = self.consumer
         while turn := self.scheduler.take(consumer.now):
             position, key = turn.position, self.keys[turn.position]
