@@ -204,6 +204,21 @@ def test_dry_run_lists_the_work_of_jobs_first_and_marks_repeated_requests(app: A
     assert below.count("(repeated)") == 3
 
 
+def test_request_whose_id_extends_that_of_a_jobs_event_is_listed_for_repeating(app: App) -> None:
+    @app.handler
+    def work(_: str) -> None:
+        app.journal.execute(open_account)
+
+    app.recover()
+    app.journal.backup("copy")
+    work.submit("", id="first")
+    app.recover()
+    [event] = app.journal.read()
+    app.journal.append("mails", "opened", op_id=f"{event.op_id}#notify")
+
+    assert losses("by_job") == [("event", True), ("job", False), ("event", False)]
+
+
 def test_dry_run_lists_reactions_and_ticks_as_the_work_of_jobs(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         shop = Shop(tmp_path, stack, [tmp_path / "restored"])
