@@ -44,13 +44,13 @@ def consume(concurrency):
     with journal.open(":memory:") as j:
         with j.consumer("orm", intents=intents_with(query), retry=FAST, concurrency=concurrency):
             for op_id in "12":
-                j.wait_for_cursor("orm", j.append("orders", {}, op_id=op_id).position, timeout=10)
+                j.wait_for_cursor("orm", j.append("orders", {}, op_id=op_id).position)
                 drop_connections()
 
 async def consume_async(run):
     async with journal.open_async(":memory:") as j, j.consumer("orm", intents=intents_with(run), retry=FAST):
         for op_id in "12":
-            await j.wait_for_cursor("orm", (await j.append("orders", {}, op_id=op_id)).position, timeout=10)
+            await j.wait_for_cursor("orm", (await j.append("orders", {}, op_id=op_id)).position)
             drop_connections()
 
 consume(1)

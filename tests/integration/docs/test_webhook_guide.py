@@ -116,6 +116,11 @@ def stop(sender: subprocess.Popen[str]) -> None:
     assert sender.wait(WAIT_SECONDS) == 0
 
 
+def never_give_up() -> None:
+    """Let a webhook fail for as long as the test takes. With the fixture's delays, 300 attempts last only seconds."""
+    edit("deliveries.py", "= 300", "= 1_000_000")
+
+
 @pytest.fixture
 def endpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpoints]:
     monkeypatch.chdir(tmp_path)
@@ -141,6 +146,7 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
     shutil.rmtree("disk1")
     shutil.rmtree("disk2")
     run_commands(CREATE_AND_PUBLISH)
+    never_give_up()
 
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted)
@@ -221,7 +227,10 @@ def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures
             append(j, "bob", order)
 
     with python("sender.py") as sender:
+        with journal.open(JOURNAL) as j:
+            wait_until(lambda: Admin(j).consumers()[0].is_running)
         assert "paused by eve" in read_status()
+        assert not endpoints.keys["bob"]
         assert cli.run("resume", JOURNAL, "consumer", "deliver", "--reason", "done").exit_code == 0
         wait_until(lambda: len(endpoints.keys["bob"]) >= 60)  # No delay of the guide is shorter than a second.
         endpoints.statuses["bob"] = HTTPStatus.OK
@@ -247,6 +256,7 @@ def test_dead_tenant_is_given_up_and_resent_by_command(endpoints: Endpoints) -> 
 def test_malformed_or_missing_url_stops_no_other_tenant_and_needs_no_restart(endpoints: Endpoints) -> None:
     Path("tenants/bob").write_text("htp:/[oops", encoding="utf-8")
     endpoints.statuses["bob"] = HTTPStatus.OK
+    never_give_up()
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         waiting = append(j, "cy", "order-3")
