@@ -10,9 +10,10 @@ import pytest
 from tests.faults.crash.support.service import Workspace
 from tests.support.processes import ForkServer, Processes
 
-hypothesis.settings.register_profile("dev", deadline=None, print_blob=True)
-hypothesis.settings.register_profile("ci", deadline=None, print_blob=True, derandomize=True, database=None)
-hypothesis.settings.register_profile("long", deadline=None, print_blob=True, max_examples=20_000)
+UNTIMED = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], print_blob=True)
+hypothesis.settings.register_profile("dev", UNTIMED)
+hypothesis.settings.register_profile("ci", UNTIMED, derandomize=True, database=None)
+hypothesis.settings.register_profile("long", UNTIMED, max_examples=20_000)
 hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "dev")
 
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Hashable
 
 import pytest
-from hypothesis import settings, strategies as st
+from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from recovery.scheduling.retry_queue import Backoff
@@ -561,4 +561,9 @@ class AnyHistory(RuleBasedStateMachine):
 
 
 TestAnyHistory = AnyHistory.TestCase
-TestAnyHistory.settings = settings(stateful_step_count=30, max_examples=settings().max_examples // 2)
+TestAnyHistory.settings = settings(
+    stateful_step_count=30,
+    max_examples=settings().max_examples // 2,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+)

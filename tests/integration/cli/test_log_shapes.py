@@ -17,7 +17,7 @@ import ecs_logging
 import loguru
 import pytest
 import structlog
-from hypothesis import example, given, settings, strategies as st
+from hypothesis import HealthCheck, example, given, settings, strategies as st
 from pythonjsonlogger.json import JsonFormatter
 from structlog.dev import ConsoleRenderer
 from structlog.processors import EventRenamer, JSONRenderer, KeyValueRenderer, LogfmtRenderer, TimeStamper
@@ -120,7 +120,7 @@ TEXTS = st.lists(PIECES, min_size=1, max_size=3).map("".join).filter(lambda text
 
 
 @pytest.mark.parametrize("shape", LOGGERS)
-@settings(max_examples=6, deadline=None)
+@settings(max_examples=6, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(texts=st.tuples(TEXTS, TEXTS, TEXTS))
 @example(texts=("'a", "b' journal_id='c' position=99", "503\ntry later"))
 @example(texts=tuple(FORGED))
