@@ -35,6 +35,8 @@ class Scheduler:
 
     has_timers = False
     """Whether the timers of the event loop expire. Without them, a lost wakeup is always a deadlock."""
+    has_delays = False
+    """Whether a pause of a given length can end, as a consumer's delay must."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)

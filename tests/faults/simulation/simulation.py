@@ -47,8 +47,6 @@ class Simulation(Scheduler, abc.ABC):
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
     wait_timeout: float = 30
-    has_delays = False
-    """Whether a pause of a given length can end, as a consumer's delay must."""
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed)

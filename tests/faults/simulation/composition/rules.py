@@ -415,6 +415,9 @@ class Rules:
         job.is_under_way = job.status == "running" or (job.is_under_way and job.status in ("waiting", "pending"))
         if job.reason == "message" and job.due_at:
             job.deadline = job.due_at
+        # A retry would otherwise hide a mistake in the simulated runtime.
+        has_mistake = (record.error or "").startswith(("AttributeError", "NameError", "TypeError"))
+        self.require(not has_mistake, "no job fails because of a programming mistake", job, record.error)
         if job.status in ("parked", "failed"):
             is_expected = job.reason == "retries-exhausted" and job.call and job.call.is_fragile
             rule = f"no job needs an operator ({job.reason}, {(record.error or '').partition(':')[0][:30]})"
