@@ -353,6 +353,9 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             preview = printed_command(output[output.index("To count") :], "skip")
             assert "Without force, that leaves out 2 events" in terminal.execute(preview, 0)
             assert "dismissed 0 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
+            terminal.paste(output, "skip")
+            second = tenants.at[f"{HOSTILE}-2"]
+            wait_until(lambda: second in [each.position for each in tenants.status().waiting])
             assert "dismissed 2 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone", "--force"], 0)
 
             assert tenants.wait_for(blocked=1).op_id == "ann-1"
