@@ -170,7 +170,11 @@ def comparable(items: Any) -> list[Any]:
 
 
 @given(st.lists(calls, min_size=5, max_size=40), st.integers(1, 3))
-@settings(max_examples=EXAMPLE_COUNT, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(
+    max_examples=EXAMPLE_COUNT,
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+)
 def test_pruning_changes_no_other_answer(monkeypatch: pytest.MonkeyPatch, script: list[Any], size: int) -> None:
     monkeypatch.setattr(pruning, "PRUNE_KEYS_MAX", size)
     with tempfile.TemporaryDirectory() as folder:
