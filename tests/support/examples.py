@@ -189,7 +189,8 @@ class Example(contextlib.ExitStack):
         if not self.planned:
             return
         kill = self.planned[0]
-        if event != kill.event or kill.description not in (None, description) or description in kill.spared:
+        is_selected = event == kill.event and kill.description in (None, description)
+        if not is_selected or description in kill.spared:
             return
         if kill.skip:
             self.planned[0] = kill._replace(skip=kill.skip - 1)
