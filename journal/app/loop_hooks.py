@@ -1,4 +1,7 @@
-"""Makes an event loop report the tasks, timers and threads that handlers start. Other code sees no change."""
+"""Makes an event loop report the tasks, timers and threads that handlers start. Other code sees no change.
+
+A timeout whose deadline has already passed starts no timer, so a replay does not keep its place among other timeouts.
+"""
 
 from __future__ import annotations
 

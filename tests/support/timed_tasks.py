@@ -96,7 +96,10 @@ class TimedTasks:
 
     async def cancelled_steps(self, task: int) -> None:
         """Let the tasks time out in reverse order, with no outcome between them."""
-        async with asyncio.timeout_at(self._deadline - task / 1e6):
+        deadline = self._deadline - task / 1e6
+        async with asyncio.timeout(None) as timeout:
+            # On a busy machine the deadline may have passed. `timeout_at` would then cancel without starting a timer.
+            asyncio.get_running_loop().call_at(deadline, timeout.reschedule, 0)
             await self._hang(task)
 
     async def publications(self, task: int) -> None:
