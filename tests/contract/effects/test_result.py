@@ -10,11 +10,12 @@ import msgspec
 import pytest
 
 import journal
-from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
 from journal.admin import Admin
 from journal.errors import EffectPrunedError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.stubs import Clock, Stub
+from tests.support.threads import BackgroundCall, BlockingStub
 
 Open = Callable[..., Journal]
 Step = Callable[[Journal], object]
@@ -102,6 +103,25 @@ def test_effect_that_may_have_happened_or_may_still_happen_is_unresolved(j: Jour
         j.result("k")
 
     assert (caught.value.reason, caught.value.record) == ("no-result", j.record("k"))
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_refusal_is_in_doubt_after_a_late_success(postgres_url: str, clock: Clock) -> None:
+    slow = BlockingStub({"id": "vm-7"})
+    with journal.open(postgres_url, clock=clock, run_timeout=10) as j:
+        first = BackgroundCall(lambda: j.run_effect("k", slow))
+        slow.wait_until_entered()
+        j.resolve("k", Uncertain(), expected_position=j.head(), reason="it hangs")
+        clock.advance(10 * 10**9)
+        deny(j)
+        slow.open()
+        with pytest.raises(EffectFailedError):
+            first.result()
+        refuse(j)
+
+        with pytest.raises(EffectUnresolvedError):
+            j.result("k")
 
 
 def test_error_for_a_step_names_step_result(j: Journal) -> None:

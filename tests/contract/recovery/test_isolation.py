@@ -100,6 +100,20 @@ def test_event_that_cannot_be_decoded_holds_up_only_its_stream(open_journal: Cal
     assert payroll.asked == payroll.paid == ["bob 1"]
 
 
+def test_outage_of_the_journal_during_an_event_does_not_count_as_its_failure(
+    payroll: Payroll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.consumers.loop._OUTAGE_SECONDS", 0.01)
+    full = errors.JournalFullError(payroll.admin.journal._store.location, "no space left on device")
+    payroll.add("ann 1")
+
+    with payroll.consumer(intents=Stub(full, [payroll.intent("ann 1")]), retry=Retry(initial=HOUR)):
+        payroll.wait_for("ann 1")
+
+    assert payroll.paid == ["ann 1"]
+    assert payroll.failures("ann 1") == []
+
+
 def test_retry_does_not_wait_for_another_streams_hanging_call(payroll: Payroll) -> None:
     hanging = payroll.slow_down("ann 1")
     payroll.bank["bob 1"] = Stub(NotPerformed("down"), None)

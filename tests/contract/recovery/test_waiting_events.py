@@ -427,6 +427,36 @@ def test_answer_for_an_uncertain_resend_frees_its_stream_at_once(payroll: Payrol
     assert payroll.calls == ["ann 2"]
 
 
+@pytest.mark.parametrize("moment", ["during the next effect", "before the save"])
+def test_answer_for_an_effect_that_a_resend_has_passed_sends_it_again(
+    payroll: Payroll, races: Races, moment: str
+) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [*payroll.intents(event), payroll.intent("ann tax")] if event.stream == "ann" else []
+
+    def answer() -> None:
+        position = payroll.admin.journal.history("ann 1")[-1].position
+        payroll.admin.resolve("ann 1", NotPerformed("no trace"), expected_position=position, resend=True, **BY)
+
+    payroll.options["on_uncertain"] = "continue"
+    tax = payroll.slow_down("ann tax")
+
+    with payroll.consumer(intents=intents, retry=QUICK):
+        payroll.decline("ann 1")
+        payroll.bank["ann 1"] = Stub(TimeoutError(), None)
+        payroll.resend("ann 1")
+        tax.wait_until_entered()
+        if moment == "before the save":
+            races.after(Saver, "add_result", answer)
+        else:
+            answer()
+            payroll.catch_up()
+        tax.open()
+        wait_until(lambda: last_action(payroll) == "ran")
+
+    assert payroll.paid == ["ann tax", "ann 1"]
+
+
 @pytest.mark.parametrize("failure", ["effect", "intents"])
 def test_recover_at_another_workers_startup_stops_at_a_resend_that_fails(payroll: Payroll, failure: str) -> None:
     def intents(event: Committed) -> Iterable[Intent]:
@@ -602,6 +632,24 @@ def test_answered_event_without_an_order_starts_only_once(payroll: Payroll) -> N
         payroll.catch_up()
 
     assert payroll.asked == ["ann 1", "ann 1"]
+
+
+def test_resend_without_an_order_does_not_run_beside_itself_if_it_is_requested_again(payroll: Payroll) -> None:
+    with payroll.consumer(ordered_by=None):
+        payroll.decline("ann 1")
+        payroll.start_counting()
+        slow = payroll.slow_down("ann 1")
+        payroll.resend("ann 1")
+        slow.wait_until_entered()
+
+        payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 1"], **BY)
+        payroll.catch_up()
+        asked_meanwhile = payroll.asked.copy()
+        slow.open()
+        wait_until(lambda: last_action(payroll) == "ran")
+
+    assert asked_meanwhile == ["ann 1"]
+    assert payroll.paid == ["ann 1"]
 
 
 def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:

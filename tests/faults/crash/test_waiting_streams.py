@@ -130,6 +130,31 @@ def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
     wait_for_event(j, append(j, "bob/refund"))
     assert "eve/refund" not in payments.sent()
 
+    admin.retry_consumer(NAME, skipped=poison, **BY)  # This starts the count again, so the event gets another attempt.
+    if intents is die_in_effect:
+        worker.receive()
+        worker.send("crash")
+    assert worker.wait() == KILLED
+
+
+def test_deaths_between_the_attempts_of_a_resend_do_not_count_against_it(
+    processes: Processes, location: str, j: Journal, payments: Payments
+) -> None:
+    admin, failing = Admin(j), append(j, "gone/charge")
+    worker = processes.start(consume, location, payments, die_in_intents)
+    wait_until_waiting(j, ("gone/charge", "error", 1))
+    worker.kill()
+    admin.skip_event(NAME, failing, **BY)
+    admin.retry_consumer(NAME, skipped=failing, **BY)
+
+    for attempt in range(2, 6):
+        worker = processes.start(consume, location, payments, die_in_intents)
+        wait_until_waiting(j, ("gone/charge", "error", attempt))
+        wait_for_event(j, append(j, f"bob/charge {attempt}"))
+        worker.kill()
+
+    assert [each.action for each in admin.status().cursors[0].skipped] == ["retry"]
+
 
 def hang_until_told(payments: Payments, event: Committed) -> list[Intent]:
     def run() -> None:
