@@ -104,7 +104,7 @@ def test_outage_of_the_journal_during_an_event_does_not_count_as_its_failure(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._core.consumers.loop._OUTAGE_SECONDS", 0.01)
-    full = errors.JournalFullError(payroll.admin.journal._store.location, "no space left on device")
+    full = errors.JournalFullError(payroll.j.path, "no space left on device")
     payroll.add("ann 1")
 
     with payroll.consumer(intents=Stub(full, [payroll.intent("ann 1")]), retry=Retry(initial=HOUR)):

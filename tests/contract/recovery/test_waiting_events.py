@@ -435,6 +435,7 @@ def test_answer_for_an_effect_that_a_resend_has_passed_sends_it_again(
         return [*payroll.intents(event), payroll.intent("ann tax")] if event.stream == "ann" else []
 
     def answer() -> None:
+        # `payroll.j` may need the event loop, which is blocked during the race.
         position = payroll.admin.journal.history("ann 1")[-1].position
         payroll.admin.resolve("ann 1", NotPerformed("no trace"), expected_position=position, resend=True, **BY)
 
