@@ -53,3 +53,38 @@ def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monk
     assert "ZeroDivisionError" in consumer["extra"]["error"]
     assert "ZeroDivisionError" in consumer["extra"]["traceback"]
     assert sum(each["message"].startswith("consumer_failed") for each in consumer["breadcrumbs"]["values"]) == 9
+
+
+FAILS_ONCE = """
+import json
+import journal, sentry_sdk
+import tracking
+
+events = []
+sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.append(event)
+
+def charge():
+    if not events:
+        raise TimeoutError("no answer")
+
+def charges(event):
+    return [journal.Intent("charge", run=charge, idempotent="forever")]
+
+with tracking.open_journal(":memory:") as j, j.consumer("charges", intents=charges, retry=journal.Retry(initial=0.001)):
+    j.wait_for_cursor("charges", j.append("orders", 7, op_id="7").position)
+print(json.dumps(events))
+"""
+
+
+def test_first_failure_reaches_sentry_with_its_stack(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "docs/operate/monitor.md")
+
+    printed = subprocess.check_output([sys.executable, "-c", FAILS_ONCE], env=os.environ | {"SENTRY_DSN": ""})
+
+    (event,) = json.loads(printed)
+    original = event["exception"]["values"][0]
+    assert (original["type"], original["value"]) == ("TimeoutError", "no answer")
+    innermost = original["stacktrace"]["frames"][-1]
+    assert innermost["function"] == "charge"
+    assert "vars" not in innermost
