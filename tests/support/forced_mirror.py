@@ -7,8 +7,6 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from msgspec.structs import replace
-
 from journal._storage.lmdb import paths
 from journal._storage.lmdb.mirror import setting
 from journal._storage.lmdb.mirror.format import MirrorFiles
@@ -47,7 +45,6 @@ def force_mirrors(parent: Path) -> Iterator[None]:
         if row is not None and Path(row.directory).is_relative_to(mirrors):
             differences.extend(store._environment.run(differing_keys))
             store.mirror_control().stop(forget=True)
-            store.header = replace(store.header, level=0)  # A move copies this, and an operator would open it again.
         real_refuse(store, participle)
 
     with (

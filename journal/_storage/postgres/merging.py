@@ -87,6 +87,7 @@ class Merger:
         whole.rows += write.rows
         whole.basis.update(write.basis or ())
         whole.restore_id = whole.restore_id or write.restore_id
+        whole.level = max(whole.level, write.level)
 
     def distribute(self) -> None:
         """Set the results of the parts. A part that had no share in a rejection gets none, and can be tried again."""

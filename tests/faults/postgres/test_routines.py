@@ -22,7 +22,7 @@ from tests.support.provider import FileProvider
 from tests.support.releases import Fixture, load_dump
 from tests.support.threads import wait_until
 
-HASHES = {7: "acf85c734b733e96"}
+HASHES = {7: "acf85c734b733e96", 8: "4189edd2c5eb0885"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
 RC3 = Fixture("v1.0.0rc3", "defaults", "postgres")

@@ -1,7 +1,7 @@
 """The journal's two rows about its mirror: the *setting*, and the mark of the last frame that it has committed.
 
-While these rows exist, the journal's header has `MIRROR_LEVEL`. That keeps out the releases that would write without
-the mirror, and keeps a corrupt key from turning the mirror off.
+While these rows exist, the journal's header has at least `MIRROR_LEVEL`. That keeps out the releases that would write
+without the mirror.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._format.records import MIRROR_LEVEL, MirrorRow
-from journal._storage.lmdb import paths
-from journal._storage.lmdb.format import CONTENT, HEADER_KEY, decode_header, is_valid
+from journal._storage.lmdb import levels, paths
+from journal._storage.lmdb.format import CONTENT, is_valid
 from journal._storage.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._storage.lmdb.reader import Snapshot
 from journal.errors import CorruptRecordError, JournalUnavailableError
@@ -24,9 +24,20 @@ _MARK_KEY: Final = _store.MIRROR_KEY + b"-mark"
 _NO_POSITION: Final = _store.pack_u64(0)
 
 
+def exists(snapshot: Snapshot) -> bool:
+    """Return whether the journal has a running or stopped mirror. A corrupt key never turns the mirror off."""
+    if snapshot.txn.get(_store.MIRROR_KEY) is not None:
+        return True
+    level = levels.read(snapshot)
+    if level > MIRROR_LEVEL:
+        # This level says nothing about a mirror. Unlike `get`, a search raises if corruption may be hiding a row.
+        return bool(snapshot.search([_store.MIRROR_KEY, _MARK_KEY]))
+    return level == MIRROR_LEVEL
+
+
 def read(snapshot: Snapshot) -> MirrorRow | None:
     """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
-    if snapshot.txn.get(_store.MIRROR_KEY) is None and decode_header("", snapshot.header()).level < MIRROR_LEVEL:
+    if not exists(snapshot):
         return None
     row = _store.Row(_store.MIRROR_KEY, 0, value=_read_content(snapshot, _store.MIRROR_KEY))
     setting = _store.decode_row(row, MirrorRow)
@@ -65,17 +76,11 @@ def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
 
 
 def forget(snapshot: Snapshot) -> None:
-    """Delete both rows, if they exist, and let earlier releases open the journal again."""
+    """Delete both rows, if they exist. If only the mirror kept earlier releases out, let them in again."""
     snapshot.delete(_store.MIRROR_KEY)
     snapshot.delete(_MARK_KEY)
-    set_level(snapshot, 0)
-
-
-def set_level(snapshot: Snapshot, level: int) -> None:
-    """Change the level in the journal's header."""
-    header = decode_header("", snapshot.header())
-    if header.level != level:
-        snapshot.put(HEADER_KEY, _store.encode(replace(header, level=level)))
+    if levels.read(snapshot) == MIRROR_LEVEL:
+        levels.save(snapshot, 0)
 
 
 def relocate(row: MirrorRow, *, journal: str, directory: str) -> MirrorRow:
