@@ -6,6 +6,7 @@ imports                  late imports that are safe during a fork
 shadowing                detects an application's module that is also called `recovery`
 sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
+tracing                  the interface through which a tracing library follows an event
 variables                sets a context variable for a block
 contexts                 context managers that leave an application's exception unchanged
 marks                    notes on an exception object where it came from

@@ -24,6 +24,10 @@ class Telemetry:
     def logger(self, logger: Any = None) -> OpenTelemetryLogger:
         return OpenTelemetryLogger(logger, tracer_provider=self.tracers, meter_provider=self.meters)
 
+    def close(self) -> None:
+        self.tracers.shutdown()
+        self.meters.shutdown()
+
     @property
     def spans(self) -> list[ReadableSpan]:
         return list(self._exporter.get_finished_spans())

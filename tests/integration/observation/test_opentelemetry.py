@@ -21,10 +21,8 @@ from tests.support.postgres import connect
 
 @pytest.fixture
 def telemetry() -> Iterator[Telemetry]:
-    providers = Telemetry()
-    yield providers
-    providers.tracers.shutdown()
-    providers.meters.shutdown()
+    with contextlib.closing(Telemetry()) as providers:
+        yield providers
 
 
 def time_out() -> None:
