@@ -11,6 +11,7 @@ import pytest
 
 from journal import Journal
 from journal.values import Finding
+from tests.support import models
 
 Open = Callable[..., Journal]
 
@@ -122,3 +123,39 @@ def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None
         kept = j.append("compacted", "invalid", op_id="2")
 
     assert [finding.position for finding in open_journal(events=Paid).verify(deep=True)] == [kept.position]
+
+
+def test_changed_default_is_reported_for_the_events_that_rely_on_it(open_journal: Open) -> None:
+    first = models.dataclass("Invoiced", cents=int)
+    in_euros = models.dataclass("Invoiced", cents=int, currency=(str, "EUR"))
+    in_dollars = models.dataclass("Invoiced", cents=int, currency=(str, "USD"))
+    with open_journal(events=first) as j:
+        old = j.append("ann", first(cents=500), op_id="without a currency")
+    with open_journal(events=in_euros, readonly=True) as j:
+        assert list(j.verify(deep=True)) == []
+    with open_journal(events=in_euros) as j:
+        j.append("ann", in_euros(cents=500), op_id="with a currency")
+
+    with open_journal(events=in_dollars, readonly=True) as j:
+        (finding,) = j.verify(deep=True)
+
+    assert (finding.table, finding.kind, finding.position) == ("events", "default", old.position)
+    assert finding.problem.startswith("1 event ")
+    assert "Invoiced.currency" in finding.problem
+
+
+def test_change_that_check_types_would_reject_is_reported_and_not_recorded(open_journal: Open) -> None:
+    before = models.dataclass("Sold", discount=(int, 0))
+    renamed = models.dataclass("Sold", rebate=(int, 0))
+    with open_journal(events=before) as j:
+        j.append("ann", before(discount=300), op_id="1")
+
+    with open_journal(events=renamed, readonly=True) as j:
+        assert list(j.verify()) == []
+        misread, dropped = j.verify(deep=True)
+    with open_journal(events=renamed, readonly=True, check_types="off") as j:
+        assert list(j.verify(deep=True)) == [dropped]
+
+    with pytest.raises(TypeError) as rejected:
+        open_journal(events=renamed)
+    assert misread == Finding("types", None, str(rejected.value), kind="misread")
