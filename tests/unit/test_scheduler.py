@@ -214,6 +214,24 @@ def test_retries_leave_half_of_the_workers_and_go_by_their_failures() -> None:
     assert consumer.start() == [2, 3]  # These have so many failures that they take turns.
 
 
+def test_running_retry_counts_once_towards_the_in_doubt_limit() -> None:
+    consumer = Consumer(2)
+    for position, due in enumerate([0, HOUR, HOUR], 1):
+        consumer.scheduler.set_backoff(position, Backoff(due, 1, is_in_doubt=True))
+        consumer.add(position)
+    assert consumer.start() == [1]
+
+    consumer.add("healthy")
+    assert consumer.start() == [4]
+    consumer.settle(4)
+
+    # The running retry is no longer in doubt, but could be again. Meanwhile, another event takes its place.
+    consumer.scheduler.set_backoff(1, Backoff(0, 1))
+    consumer.scheduler.set_backoff(5, Backoff(HOUR, 1, is_in_doubt=True))
+    consumer.add("in doubt", "healthy")
+    assert consumer.start() == []
+
+
 def test_retries_and_new_events_take_turns() -> None:
     consumer = Consumer(8)
     consumer.restart_behind(1, 1, 1)
