@@ -108,7 +108,7 @@ def test_failure_is_reported_at_its_event(shop: Shop) -> None:
         with pytest.raises(ValueError, match="is running"):
             admin.move_cursor("sales", None, actor="eve", reason="unused")
     assert (status.kind, status.op_id, status.is_running, shop.rows()) == ("read_model", "sale-0", True, [2, 1])
-    assert "journal rebuild" in str(status.advice)
+    assert "rebuild()" in str(status.advice)
     assert "sale-0" in errors[0].__notes__[-1]
     with pytest.raises(TimeoutError, match=r"ZeroDivisionError.*sale-0"):
         sales.wait(timeout=0)
