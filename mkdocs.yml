@@ -91,6 +91,7 @@ nav:
       - guides/results.md
       - guides/consumers.md
       - guides/commands.md
+      - guides/read-models.md
       - guides/webhooks.md
       - guides/testing.md
       - guides/changing-code.md

@@ -10,7 +10,7 @@ from tests.integration.docs.pages import ROOT, write_files
 
 SETUP = """
 import journal
-from orders import Placed, orders
+from orders import Paid, Placed
 from unpaid import Unpaid
 
 table = Unpaid()
@@ -26,7 +26,7 @@ def projection(j):
 @pytest.fixture(autouse=True)
 def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/guides/commands.md")
+    write_files(ROOT / "docs/guides/read-models.md")
 
 
 def run(program: str) -> str:
@@ -35,7 +35,7 @@ def run(program: str) -> str:
 
 def test_read_model_refuses_a_page_that_was_read_before_a_rebuild() -> None:
     program = """
-with journal.open(":memory:", state=orders) as j:
+with journal.open(":memory:", events=Placed | Paid) as j:
     first, second = place(j, 1), place(j, 2)
 table.checkpoint()
 table.apply([first])
@@ -52,13 +52,13 @@ except RuntimeError:
 
 def test_rebuild_removes_the_events_that_a_restore_lost() -> None:
     program = """
-with journal.open("lost", state=orders) as j, projection(j):
+with journal.open("lost", events=Placed | Paid) as j, projection(j):
     place(j, 1)
     j.backup("backup")
     j.wait_for_cursor("unpaid", place(j, 2).position)
 journal.restore("backup", "restored")
 
-with journal.open("restored", state=orders) as j, projection(j):
+with journal.open("restored", events=Placed | Paid) as j, projection(j):
     placed = place(j, 3)
     table.clear()
     j.save_cursor("unpaid", 0)
