@@ -55,10 +55,11 @@ def test_logged_effect_without_a_lookup_is_uncertain_even_after_the_window(shop:
     assert Admin(shop.j).status().lost_effects == 0
 
 
-def test_logged_effect_runs_if_its_lookup_proves_that_it_was_undone(shop: Shop) -> None:
+def test_logged_success_is_uncertain_if_its_lookup_denies_it(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.j.confirm_restored(logs=shop.logs)
-    assert shop.j.effect("k", run=shop.send, reconcile=refuse) == Accepted("mail", "run")
+    shop.j.effect("k", run=shop.send, reconcile=refuse)
+    assert (shop.sent, shop.doubt()) == (["mail"], ("success-denied", None))
     assert Admin(shop.j).status().lost_effects == 0
 
 
@@ -355,12 +356,13 @@ def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     assert (admin.duplicates(), list(shop.j.verify())) == ([], [])
 
 
-@pytest.mark.parametrize("allowed_by", ["lookup", "resolve", "clear"])
+@pytest.mark.parametrize("allowed_by", ["denial and resolve", "resolve", "clear"])
 def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.j.confirm_restored(logs=shop.logs)
-    if allowed_by == "lookup":
+    if allowed_by == "denial and resolve":
         shop.j.effect("k", run=shop.send, reconcile=refuse)
+        deny(shop)
     elif allowed_by == "resolve":
         shop.j.effect("k", run=shop.send)
         deny(shop)
@@ -375,9 +377,9 @@ def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) ->
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
 
 
-@pytest.mark.parametrize("is_undone, requests", [(False, 1), (True, 2)])
+@pytest.mark.parametrize("is_undone, reason", [(False, "result-lost"), (True, "success-denied")])
 def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
-    shop: Shop, is_undone: bool, requests: int
+    shop: Shop, is_undone: bool, reason: str
 ) -> None:
     def find_slowly() -> None:
         shop.clock.advance(60)
@@ -388,7 +390,7 @@ def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
     shop.j.confirm_restored(logs=shop.logs)
     find = mock.Mock(side_effect=find_slowly)
     shop.j.recover(0, intents=lambda _: [Intent("k", run=shop.send, reconcile=find, idempotent=90)])
-    assert (len(shop.sent), find.call_count) == (requests, 2)
+    assert (len(shop.sent), find.call_count, shop.doubt()) == (1, 2, (reason, None))
 
 
 def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Shop) -> None:

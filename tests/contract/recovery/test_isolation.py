@@ -170,7 +170,7 @@ def test_long_stream_without_effects_that_was_waiting_leaves_time_for_new_events
         payroll.catch_up()
     payroll.add("bob 3")
 
-    with payroll.consumer(intents=intents):
+    with payroll.consumer(intents=intents, on_orphaned="ignore"):
         payroll.wait_for("ann 29")
 
     assert payroll.asked.index("bob 3") < payroll.asked.index("ann 9")
