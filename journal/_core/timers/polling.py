@@ -55,7 +55,7 @@ def fire_before_recovery(ctx: Context, hooks: Hooks, deadline: float) -> Steps[N
             yield from poll.fire_pending()
     except (JournalFullError, CorruptRecordError) as error:
         # On such a journal, `recover` must still finish the effects that it can.
-        yield _poll_failure_log_line(ctx, error)
+        yield from _report_poll_failure(ctx, error)
 
 
 def poll_beside_consumers(ctx: Context, hooks: Hooks, sleeper: Sleeper) -> Steps[None]:
@@ -81,15 +81,16 @@ def poll_beside_consumers(ctx: Context, hooks: Hooks, sleeper: Sleeper) -> Steps
             raise
         except Exception as error:  # noqa: BLE001 - the next poll tries again
             if not was_failing:
-                yield _poll_failure_log_line(ctx, error)
+                yield from _report_poll_failure(ctx, error)
             was_failing = True
         remaining = started + pause - ctx.monotonic()
         if remaining > 0:
             yield Block(sleeper, remaining)
 
 
-def _poll_failure_log_line(ctx: Context, error: Exception) -> Log:
-    return Log("warning", "timer_poll_failed", {"error": error_text(error, ctx.redact)})
+def _report_poll_failure(ctx: Context, error: Exception) -> Steps[None]:
+    ctx.on_consumer_error(error)
+    yield Log("warning", "timer_poll_failed", {"error": error_text(error, ctx.redact)})
 
 
 class _Poll:
@@ -169,6 +170,8 @@ class _Poll:
         for timer in first_timers:
             if timer.state == "unreadable" and timer.stream in outdated.values():
                 yield failure_log_line(timer)
+                error = CorruptRecordError(None, "the stream's timers cannot be read", stream=timer.stream)
+                self._ctx.on_consumer_error(error)
 
     def _correct_for_clock(self) -> Steps[None]:
         """Undo the holds and the cron ticks that were based on a clock which has since gone back."""

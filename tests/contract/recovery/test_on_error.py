@@ -1,11 +1,12 @@
-"""The `on_error` option hears of each failure of a consumer or a projection."""
+"""The `on_error` option hears of each failure of a consumer, a projection or a timer."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Retry
+from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Refused, Retry
 from journal.admin import Admin
 from journal.errors import JournalBusyError
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
@@ -130,6 +131,39 @@ def test_each_failure_of_a_projection_is_reported_once(j: Journal, errors: list[
         wait_until(running.done)
 
     assert errors == [bug, raised.value]
+
+
+@pytest.mark.parametrize("error_type", [Boom, Refused])
+def test_each_failure_of_a_timer_is_reported(
+    open_journal: Callable[..., Journal], errors: list[BaseException], error_type: type[Exception]
+) -> None:
+    rejected = {"expired"}
+
+    def validate(event: str, _: object) -> None:
+        if event in rejected:
+            raise error_type("not in this release")
+
+    j = open_journal(validate=validate, on_error=errors.append)
+    j.schedule("ann", "expired", op_id="1", after=timedelta(0))
+    j.schedule("bob", "reminded", op_id="1", after=timedelta(0))
+
+    assert (j.fire_timers(), len(errors)) == (1, 1)
+    assert (j.fire_timers(), len(errors)) == (0, 2)
+    rejected.clear()
+    assert (j.fire_timers(), len(errors)) == (1, 2)
+    assert all(isinstance(origin(error), error_type) for error in errors)
+
+
+def test_refused_timer_is_no_longer_reported_once_its_stream_has_changed(
+    open_journal: Callable[..., Journal], errors: list[BaseException]
+) -> None:
+    j = open_journal(validate=Stub(Refused("already paid"), None), on_error=errors.append)
+    j.schedule("ann", "expired", op_id="1", after=timedelta(0))
+    j.fire_timers()
+
+    j.append("ann", "shipped", op_id="2")
+
+    assert (j.fire_timers(), len(errors)) == (0, 1)
 
 
 async def report_later(error: BaseException) -> None:
