@@ -21,6 +21,10 @@ class Tracing(ABC):
     def join(self, traceparent: str) -> Callable[[], None]:
         """Make a stored span the current one, unless the value is malformed. Return the function that undoes this."""
 
+    @abstractmethod
+    def start_timer_trace(self, traceparent: str, *, stream: str, op_id: str) -> dict[str, str]:
+        """Start a trace for a timer's event, with a link to a stored span. Return the metadata that names its root."""
+
 
 def tracing_of(logger: object) -> Tracing | None:
     """Return the tracing that the `logger` option provides, if any."""

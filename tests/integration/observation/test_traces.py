@@ -3,9 +3,11 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from opentelemetry import context, propagate
@@ -18,6 +20,7 @@ from tests.integration.observation.telemetry import Telemetry
 from tests.support.async_adapter import AsyncFacade
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect
+from tests.support.stubs import Clock
 
 FOREIGN = f"00-{1:032x}-{7:016x}-01"
 
@@ -214,3 +217,37 @@ def test_span_is_left_out_of_metadata_that_is_full(j: Journal, span: StartSpan) 
 
     with span("request"):
         assert j.append("orders", "placed", op_id="1", metadata=metadata).metadata == metadata
+
+
+def test_timers_event_gets_a_new_trace_that_links_to_its_request(
+    j: Journal, telemetry: Telemetry, span: StartSpan
+) -> None:
+    with span("request") as request:
+        j.schedule("orders", "expired", op_id="expiry", after=timedelta(0), metadata={"correlation_id": "7"})
+    with span("worker"):
+        j.recover(0, intents=receipt)
+
+    _, timer, effect, _ = telemetry.spans
+    assert (timer.name, timer.parent) == ("journal.timer", None)
+    assert timer.attributes == {"journal.stream": "orders", "journal.event.id": "expiry"}
+    assert [link.context.span_id for link in timer.links] == [request.get_span_context().span_id]
+    assert effect.context.trace_id == timer.context.trace_id != request.get_span_context().trace_id
+    assert next(j.read()).metadata["correlation_id"] == "7"
+
+
+def test_each_tick_of_a_cron_timer_gets_its_own_trace(location: Any, telemetry: Telemetry, span: StartSpan) -> None:
+    clock = Clock()
+    with journal.open(location, logger=telemetry.logger(), clock=clock) as j, span("worker"):
+        j.cron("reports", "send", "* * * * *", "UTC", name="report")
+        for _ in range(2):
+            clock.advance(60 * 10**9)
+            j.recover(0, intents=receipt)
+
+    assert len({each.context.trace_id for each in telemetry.spans if each.name == "journal.effect"}) == 2
+
+
+def test_timer_fires_although_a_span_processor_raises(j: Journal, telemetry: Telemetry) -> None:
+    telemetry.tracers.add_span_processor(mock.Mock(on_start=mock.Mock(side_effect=OSError)))
+    j.schedule("orders", "expired", op_id="expiry", after=timedelta(0))
+
+    assert j.fire_timers() == 1
