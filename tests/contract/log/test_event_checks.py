@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, make_dataclass
+from datetime import timedelta
 from typing import Annotated, Any, TypedDict
 from uuid import UUID, uuid4
 
@@ -159,3 +160,54 @@ def test_change_that_check_types_would_reject_is_reported_and_not_recorded(open_
     with pytest.raises(TypeError) as rejected:
         open_journal(events=renamed)
     assert misread == Finding("types", None, str(rejected.value), kind="misread")
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_timers_whose_type_was_removed_are_reported(open_journal: Open) -> None:
+    placed, expired = models.struct("Placed", tag=True), models.struct("Expired", tag=True)
+    with open_journal(events=placed | expired) as j:
+        for number in range(10):
+            j.schedule(f"order-{number}", expired(), op_id="expiry", after=timedelta(days=1))
+        assert list(j.verify(deep=True)) == []
+
+    with open_journal(events=placed, readonly=True) as j:
+        (finding,) = j.verify(deep=True)
+
+    assert (finding.table, finding.kind, finding.position) == ("timers", "unreadable", None)
+    assert finding.problem.startswith("10 timers of type 'Expired', such as 'expiry' of stream 'order-0': ")
+
+
+def test_changed_default_that_a_timer_relies_on_is_reported(open_journal: Open) -> None:
+    first = models.dataclass("Renewed", cents=int)
+    with open_journal(events=first) as j:
+        j.schedule("ann", first(cents=500), op_id="renewal", after=timedelta(days=30))
+    open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "EUR"))).close()
+
+    with open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "USD")), readonly=True) as j:
+        assert [(finding.table, finding.kind) for finding in j.verify(deep=True)] == [("timers", "default")]
+
+
+@pytest.mark.parametrize("method", ["schedule", "cron"])
+def test_renamed_field_is_rejected_while_a_timer_has_it(open_journal: Open, method: str) -> None:
+    before = models.dataclass("Renewed", discount=(int, 0))
+    renamed = models.dataclass("Renewed", rebate=(int, 0))
+    with open_journal(events=before) as j:
+        if method == "schedule":
+            j.schedule("ann", before(discount=300), op_id="renewal", after=timedelta(days=30))
+        else:
+            j.cron("ann", before(discount=300), "0 0 1 * *", "UTC", name="renewal")
+
+    with pytest.raises(TypeError, match="loses 'discount' and gains 'rebate'"):
+        open_journal(events=renamed)
+
+    with open_journal(events=before) as j:
+        j.cancel_timers("ann", op_id="cancellation")
+    open_journal(events=renamed)
+
+
+def test_new_class_that_would_take_over_a_timers_event_is_rejected(open_journal: Open) -> None:
+    with open_journal(events=Paid) as j:
+        j.schedule("ann", Paid(500), op_id="instalment", after=timedelta(days=30))
+
+    with pytest.raises(TypeError, match="stored without a name"):
+        open_journal(events=models.dataclass("Refunded", cents=int) | Paid)
