@@ -1,4 +1,4 @@
-"""Starts processes that import version 1.0.0rc5, together with the current tests."""
+"""Starts processes that import an earlier release, together with the current tests."""
 
 import contextlib
 import subprocess
@@ -10,7 +10,8 @@ from typing import Final
 from tests.faults.rollbacks.remote import find_library
 from tests.support.processes import ForkServer, Processes
 
-COMMIT: Final = "b3760f59"
+RC5_COMMIT: Final = "b3760f59"
+RC6_COMMIT: Final = "65d44cfa"
 PACKAGES: Final = ("journal", "recovery")
 ROOT: Final = Path(__file__).resolve().parents[3]
 
@@ -21,12 +22,12 @@ class MissingReleaseError(Exception):
 
 @contextlib.contextmanager
 def rc5_processes(source: Path | None = None) -> Iterator[Processes]:
-    """Provide a fork server for the release, whose packages come from the directory `source` or from Git."""
+    """Provide a fork server for 1.0.0rc5, whose packages come from the directory `source` or from Git."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name).resolve()
         (directory / "tests").symlink_to(ROOT / "tests")
         if source is None:
-            subprocess.run(["tar", "-x"], input=_read_archive(), cwd=directory, check=True)
+            extract(RC5_COMMIT, directory)
         else:
             for package in PACKAGES:
                 (directory / package).symlink_to(source.resolve() / package)
@@ -35,8 +36,13 @@ def rc5_processes(source: Path | None = None) -> Iterator[Processes]:
             yield processes
 
 
-def _read_archive() -> bytes:
+def extract(commit: str, directory: Path) -> None:
+    """Put the packages of a commit into a directory."""
+    subprocess.run(["tar", "-x"], input=_read_archive(commit), cwd=directory, check=True)
+
+
+def _read_archive(commit: str) -> bytes:
     try:
-        return subprocess.run(["git", "archive", COMMIT, *PACKAGES], cwd=ROOT, capture_output=True, check=True).stdout
+        return subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:
-        raise MissingReleaseError(f"cannot read commit {COMMIT} with Git; fetch the whole history") from error
+        raise MissingReleaseError(f"cannot read commit {commit} with Git; fetch the whole history") from error
