@@ -14,7 +14,7 @@ from journal._core.requests import Block, Context, Log, Read, Sleeper, Steps
 from journal._core.timers import cron, permission, rows
 from journal._core.timers.firing import Firing, failure_log_line
 from journal._format.records import TimerRow
-from journal._format.tables import FAILING_TIMERS, PENDING_TIMERS, TIMER_CLOCKS, TIMERS
+from journal._format.tables import FAILING_TIMERS, PENDING_TIMERS, TIMER_CLOCKS, TIMER_QUEUES
 from journal._store import Reader
 from journal._support.redaction import error_text
 from journal.errors import CorruptRecordError, JournalClosedError, JournalFullError
@@ -25,13 +25,13 @@ _RETRY_SECONDS: Final = 10.0
 """How often a consumer's handle retries failing timers. Most of them need a deployment before they can succeed."""
 _RETRIES_PER_ROUND: Final = 16
 """Each retry that fails needs an attempt of its own, and the healthy timers wait meanwhile."""
-_TIMERS_END: Final = _store.prefix_end(TIMERS)
+_QUEUES_END: Final = _store.prefix_end(TIMER_QUEUES)
 _FAILING_END: Final = _store.prefix_end(FAILING_TIMERS)
 
 
 def has_timers(reader: Reader) -> bool:
     """Return whether the journal has any timer. A program without timers pays only for this read."""
-    return bool(reader.scan(TIMERS, _TIMERS_END, 1))
+    return bool(reader.scan(TIMER_QUEUES, _QUEUES_END, 1))
 
 
 def fire_all(ctx: Context, hooks: Hooks) -> Steps[int]:

@@ -12,7 +12,7 @@ from journal import _store
 from journal._core.requests import Context, Read, Steps
 from journal._core.timers import permission, rows
 from journal._format.records import TimerRow
-from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMERS
+from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
 from journal._store import Reader, SpaceClass, Write
 
 
@@ -64,7 +64,7 @@ def _repair_queues() -> Steps[None]:
 
 
 def _find_damaged(reader: Reader) -> list[bytes]:
-    return [row.key for row in _store.scan_range(reader, TIMERS, TIMER_LISTS) if rows.is_damaged(row)]
+    return [row.key for row in _store.scan_all(reader, TIMER_QUEUES) if rows.is_damaged(row)]
 
 
 def _streams_with_timers(reader: Reader) -> list[str]:
