@@ -91,6 +91,7 @@ nav:
       - guides/results.md
       - guides/consumers.md
       - guides/commands.md
+      - guides/timers.md
       - guides/read-models.md
       - guides/webhooks.md
       - guides/testing.md
@@ -132,6 +133,7 @@ nav:
           - api/events.md
           - api/effects.md
           - api/recovery.md
+          - api/timers.md
           - api/maintenance.md
           - api/async-journal.md
           - api/exceptions.md
