@@ -50,8 +50,8 @@ def describe(timer: TimerRow, now: int) -> Timer:
     )
 
 
-def summarize(store: Store, now: int) -> TimerStatus:
-    """Count the streams in each queue, and describe the timers that need attention."""
+def summarize(store: Store, now: int, limit: int = _LISTED_MAX) -> TimerStatus:
+    """Count the streams in each queue, and describe up to `limit` failing timers and as many held ones."""
     earliest = rows.read_earliest(store, _store.prefix_end(PENDING_TIMERS))
     late_ns = 0 if earliest is None else max(rows.lateness(earliest, now), 0)
     return TimerStatus(
@@ -60,18 +60,18 @@ def summarize(store: Store, now: int) -> TimerStatus:
         held=store.count(HELD_TIMERS),
         earliest=None if earliest is None else describe(earliest, now),
         late_seconds=late_ns / SECOND_NS,
-        blocking=[describe(timer, now) for timer in blocking_timers(store)],
+        blocking=[describe(timer, now) for timer in blocking_timers(store, limit)],
         has_damaged_queue=_has_damaged_queue(store),
     )
 
 
-def blocking_timers(reader: Reader) -> list[TimerRow]:
+def blocking_timers(reader: Reader, limit: int = _LISTED_MAX) -> list[TimerRow]:
     """Return some of the timers that block their streams, because they are failing or held."""
-    return _first_in_queue(reader, FAILING_TIMERS) + _first_in_queue(reader, HELD_TIMERS)
+    return _first_in_queue(reader, FAILING_TIMERS, limit) + _first_in_queue(reader, HELD_TIMERS, limit)
 
 
-def _first_in_queue(reader: Reader, queue: bytes) -> list[TimerRow]:
-    streams = rows.read_queue(reader, queue, _store.prefix_end(queue), _LISTED_MAX)
+def _first_in_queue(reader: Reader, queue: bytes, limit: int) -> list[TimerRow]:
+    streams = rows.read_queue(reader, queue, _store.prefix_end(queue), limit)
     return rows.first_timers(rows.read(reader, streams.values()))
 
 

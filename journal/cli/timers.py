@@ -1,0 +1,148 @@
+"""`journal release-timers` and `journal cancel-timer`, and the timers in the output of other commands."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from journal._codec.text import format_second
+from journal._core.timers.rows import to_nanoseconds
+from journal.admin import Status, TimerStatus
+from journal.admin._reports import timers as timer_reports
+from journal.cli import change_options, common
+from journal.cli.tables import print_prose
+from journal.values import Timer
+
+
+def release_timers(
+    path: common.JournalPath,
+    *,
+    reason: change_options.Reason,
+    actor: change_options.Actor = "",
+    log: change_options.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Let held timers fire, after you have checked the clock.
+
+    The journal holds timers that are over a week late, because a clock that is far ahead would look the same. This
+    command releases the timers that are held now, and your service then fires them. If the service goes on to set a
+    timer that is just as late, such as the next renewal, that one is held again.
+
+    The command also rebuilds the queue of timers if `journal status` reports it as damaged.
+    """
+    with change_options.open_admin(path, log) as admin:
+        count = admin.release_timers(actor=actor, reason=reason)
+    common.print_report(f"released {common.format_count(count, 'timer')}", as_json, released=count)
+
+
+def cancel_timer(
+    path: common.JournalPath,
+    stream: Annotated[str, typer.Argument(metavar="STREAM", help="The timer's stream.", show_default=False)],
+    timer: Annotated[
+        str,
+        typer.Argument(
+            metavar="TIMER",
+            help="The timer's ID or name. Leave it out only if the stream's timers are unreadable.",
+            show_default=False,
+        ),
+    ] = "",
+    *,
+    reason: change_options.Reason,
+    actor: change_options.Actor = "",
+    log: change_options.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Cancel a timer, so that its event is never appended.
+
+    To list a stream's timers, pass the stream to `journal show`. If the cancelled timer was blocking others that are
+    due, they fire next. A cron timer comes back the next time that your service declares it.
+
+    Exits with 1 if there is no such timer, for example because it has just fired.
+    """
+    stream = common.parse_name(stream)
+    with change_options.open_admin(path, log) as admin:
+        op_id = _find_id(admin.journal.timers(stream), common.parse_name(timer))
+        try:
+            admin.cancel_timer(stream, op_id, actor=actor, reason=reason)
+        except LookupError as error:
+            if not timer:
+                common.fail("missing argument 'TIMER'. To list a stream's timers, pass the stream to `journal show`.")
+            common.fail(str(error), common.EXIT_FOUND)
+    subject = f"timer {op_id!r}" if op_id else "the unreadable timers"
+    common.print_report(f"cancelled {subject} of stream {stream!r}", as_json, stream=stream, op_id=op_id)
+
+
+def _find_id(timers: list[Timer], id_or_name: str) -> str:
+    ids_by_name = {timer.name: timer.op_id for timer in timers}
+    if any(timer.op_id == id_or_name for timer in timers):
+        return id_or_name
+    return ids_by_name.get(id_or_name, id_or_name)
+
+
+def print_summary(status: Status, path: str) -> None:
+    """Print the part of `journal status` about timers, if there are any."""
+    summary = status.timers
+    if counts := timer_reports.describe_counts(summary):
+        print(f"\nStreams with timers: {counts}")
+    for problem in timer_reports.find_problems(status):
+        print(f"\n{problem.title}")
+        for timer in problem.timers:
+            _print_facts({"Stream": repr(timer.stream), **_facts_of(timer)})
+            print()
+        print_prose(problem.advice, "  ")
+        if problem.remedy == "release":
+            print("\n  If the clock is right:")
+            common.print_line(f"      {timer_reports.release_command(path)}")
+        elif problem.remedy == "cancel":
+            _print_cancel_commands(problem.timers, path)
+    if unlisted := timer_reports.count_unlisted(summary):
+        print(f"\nFailing or held timers that aren't shown: {unlisted:,}. Pass --full to see all.")
+
+
+def print_stream(stream: str, timers: list[Timer], path: str) -> None:
+    """Print the timers of a stream, with their events."""
+    common.print_line(f"Timers of stream {stream!r} ({len(timers)})")
+    for timer in timers:
+        print()
+        details = {"State": timer.state, "ID": common.format_key(timer.op_id), "Event": common.format_json(timer.data)}
+        _print_facts(_facts_of(timer) | details)
+    _print_cancel_commands(timers, path)
+
+
+def _facts_of(timer: Timer) -> dict[str, str | None]:
+    if timer.state == "unreadable":
+        return {"Error": timer.error}
+    return {
+        "Timer": repr(timer.name),
+        "Due": f"{format_second(to_nanoseconds(timer.at))} UTC",
+        "Cron": f"{timer.cron} ({timer.timezone})" if timer.cron else None,
+        "Error": timer.error,
+    }
+
+
+def _print_facts(facts: dict[str, str | None]) -> None:
+    for label, value in facts.items():
+        if value:
+            common.print_line(f"  {label + ':':9}{value}")
+
+
+def _print_cancel_commands(timers: list[Timer], path: str) -> None:
+    print("\n  To cancel a timer, so that its event is never appended:")
+    for timer in timers:
+        common.print_line(f"      {timer_reports.cancel_command(path, timer)}")
+
+
+def timer_json(timer: Timer) -> dict[str, Any]:
+    """Return a timer's fields, with its time in nanoseconds like every other time in the commands' JSON."""
+    return vars(timer) | {"at": to_nanoseconds(timer.at)}
+
+
+def summary_json(summary: TimerStatus) -> dict[str, Any]:
+    """Return a summary's fields. The events are left out, because this output often ends up in a monitoring system."""
+
+    def without_event(timer: Timer) -> dict[str, Any]:
+        return {name: value for name, value in timer_json(timer).items() if name != "data"}
+
+    earliest = None if summary.earliest is None else without_event(summary.earliest)
+    return vars(summary) | {"earliest": earliest, "blocking": [without_event(timer) for timer in summary.blocking]}
