@@ -33,9 +33,9 @@ def test_ten_requests_a_second_take_at_most_17_round_trips_each(
         counts.clear()
         started = time.monotonic()
         for _ in range(REQUESTS):
-            last = place_order()
+            place_order()
         trips = counts["trips"]
         extra_seconds = time.monotonic() - started - REQUESTS * 0.1  # A slow machine has time for more idle polls.
-        web.wait_for_cursor("mail", last)
+        web.wait_for_cursor("mail", web.head())
 
     assert trips <= 17 * REQUESTS + IDLE_TRIPS_PER_SECOND * extra_seconds

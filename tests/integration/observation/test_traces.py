@@ -216,7 +216,9 @@ def test_span_is_left_out_of_metadata_that_is_full(j: Journal, span: StartSpan) 
     metadata = {"note": "x" * (METADATA_BYTES_MAX - 20)}
 
     with span("request"):
-        assert j.append("orders", "placed", op_id="1", metadata=metadata).metadata == metadata
+        j.append("orders", "placed", op_id="1", metadata=metadata)
+
+    assert next(j.read()).metadata == metadata
 
 
 def test_timers_event_gets_a_new_trace_that_links_to_its_request(
