@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Refused, Retry
+from journal._format.tables import TIMER_HOOKS, TIMER_LISTS
+from journal._store import Write
 from journal.admin import Admin
-from journal.errors import JournalBusyError
+from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import wait_until
 
@@ -164,6 +166,17 @@ def test_refused_timer_is_no_longer_reported_once_its_stream_has_changed(
     j.append("ann", "shipped", op_id="2")
 
     assert (j.fire_timers(), len(errors)) == (0, 1)
+
+
+@pytest.mark.parametrize("key", [TIMER_LISTS + b"ann", TIMER_HOOKS], ids=["one stream", "all streams"])
+def test_corrupt_row_that_stops_timers_is_reported(j: Journal, errors: list[BaseException], key: bytes) -> None:
+    j.schedule("ann", "expired", op_id="1", after=timedelta(0))
+    j._handle.group.commit_one(Write(rows=[(key, b"nonsense")]))
+
+    with j.consumer("mail", intents=lambda _: []):
+        wait_until(lambda: errors)
+
+    assert [type(error) for error in errors] == [CorruptRecordError]
 
 
 async def report_later(error: BaseException) -> None:
