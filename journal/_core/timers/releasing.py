@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._core.requests import Context, Read, Steps
-from journal._core.timers import permission, rows
+from journal._core.timers import checking, permission, rows
 from journal._format.records import TimerRow
 from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
 from journal._store import Reader, SpaceClass, Write
@@ -51,9 +51,15 @@ def _find_held(now: int, reader: Reader) -> dict[str, list[str]]:
 
 
 def _repair_queues() -> Steps[None]:
-    """Rebuild the queues if one of their rows is damaged, because such a row no longer says whose timer is missing."""
+    """Put back the streams that are missing from the queues.
+
+    If a row is damaged, rebuild all the queues, because such a row no longer says whose timer is missing.
+    """
     damaged = yield from Read(_find_damaged, is_long=True)
     if not damaged:
+        unqueued = yield from Read(checking.find_unqueued, is_long=True)
+        for streams in _batches(unqueued):
+            yield rows.requeue(streams)
         return
     all_streams = yield from Read(_streams_with_timers, is_long=True)
     for streams in _batches(all_streams):

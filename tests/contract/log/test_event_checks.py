@@ -11,6 +11,9 @@ import pydantic
 import pytest
 
 from journal import Journal
+from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
+from journal._store import Write, scan_all
+from journal.admin import Admin
 from journal.values import Finding
 from tests.support import models
 
@@ -211,3 +214,30 @@ def test_new_class_that_would_take_over_a_timers_event_is_rejected(open_journal:
 
     with pytest.raises(TypeError, match="stored without a name"):
         open_journal(events=models.dataclass("Refunded", cents=int) | Paid)
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_timers_missing_from_their_queue_are_reported_until_a_release_repairs_it(j: Journal) -> None:
+    for number in range(8):
+        j.schedule(f"order-{number}", "expired", op_id="expiry", after=timedelta(0))
+    j._handle.group.commit_one(Write(rows=[(row.key, None) for row in scan_all(j._store, PENDING_TIMERS)]))
+
+    findings = list(j.verify(deep=True))
+
+    assert len(findings) == 8
+    assert findings[0].problem.startswith("the timers of stream 'order-0' are missing from their queue")
+    Admin(Journal(j._handle)).release_timers(actor="ann", reason="repair the queue")
+    assert list(j.verify(deep=True)) == []
+    assert j.fire_timers() == 8
+
+
+def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(j: Journal) -> None:
+    for stream in ("ann", "bob"):
+        j.schedule(stream, "expired", op_id="expiry", after=timedelta(days=1))
+    j._handle.group.commit_one(Write(rows=[(TIMER_LISTS + b"ann", b"nonsense")]))
+
+    findings = (finding for finding in j.verify(deep=True) if finding.table == "timers")
+    assert next(findings).problem.startswith("the timers of stream 'ann' cannot be read")
+    j.cancel_timers("bob", op_id="cancellation")
+
+    assert list(findings) == []
