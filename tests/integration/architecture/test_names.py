@@ -146,4 +146,11 @@ def test_no_two_classes_share_a_name() -> None:
         "EffectUnresolvedError",
         "Handler",
         "Journal",
+        # `App` has its own read models and timers.
+        "Checkpoint",
+        "ModelConnection",
+        "Projection",
+        "ReadModel",
+        "Tables",
+        "Timer",
     }

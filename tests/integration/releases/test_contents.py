@@ -17,6 +17,8 @@ from tests.support.releases import RELEASE_NAMES, STORES, archive_path, fixtures
 TABLES = DATA_TABLES | INDEX_TABLES
 POSTGRES_TABLES = {"outbox", "held", "refused", "late_outcomes", "pending_outcomes"}
 """Only PostgreSQL has `enqueue`, and records the outcome of an attempt that another has overtaken."""
+UNRELEASED_TABLES = {"handled_failures", "timer_lists", "timer_queues"}
+"""These are new in 1.0.0rc7, whose fixtures are written when it is released."""
 
 MACHINE_PATH = re.compile(rb"/(?:tmp\w*|var|dev|home|root|Users|usr|opt|mnt|work)/[\w./-]*")
 BYTEA_LITERAL = re.compile(rb"'\\x([0-9a-f]+)'")
@@ -57,7 +59,7 @@ def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, r
     phases = {record.phase for record in records if isinstance(record, StoredEffectEvent)}
     assert set(Phase) - phases == (set() if url else {Phase.LATE})
     assert {record.status for record in records if isinstance(record, JobRecord)} == set(STATUSES)
-    assert set(TABLES.values()) - tables == (set() if url else POSTGRES_TABLES)
+    assert set(TABLES.values()) - UNRELEASED_TABLES - tables == (set() if url else POSTGRES_TABLES)
 
 
 @pytest.mark.parametrize("release", RELEASE_NAMES)
