@@ -1,0 +1,135 @@
+"""Recurring timers."""
+
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from journal import Journal
+from journal.testing import ManualClock
+from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, admin_of, events, note
+
+
+def declare(j: Journal, expression: str, timezone: str = "UTC", event: str = "report") -> None:
+    j.cron("reports", event, expression, timezone, name="report")
+
+
+def fired_ticks(j: Journal) -> list[str]:
+    j.fire_timers()
+    return [event.op_id.removeprefix("report#timer@") for event in j.read()]
+
+
+def move(clock: ManualClock, to: datetime) -> None:
+    clock.now = int(to.timestamp()) * 10**9
+
+
+@pytest.mark.parametrize(
+    "expression, timezone, start, expected",
+    [
+        ("30 2 * * *", "Europe/Berlin", "2026-03-28T00:00Z", ["28 01:30", "29 01:00", "30 00:30"]),
+        ("30 2 * * *", "Europe/Berlin", "2026-10-24T00:00Z", ["24 00:30", "25 00:30", "26 01:30"]),
+        ("30 2 * * *", "Europe/Berlin", "2026-10-25T01:10Z", ["26 01:30", "27 01:30", "28 01:30"]),
+        ("30 * * * *", "Europe/Berlin", "2026-10-25T00:00Z", ["25 00:30", "25 01:30", "25 02:30"]),
+        ("30 23 * * *", "America/Nuuk", "2026-03-28T00:00Z", ["28 01:30", "29 01:00", "30 00:30"]),
+    ],
+    ids=["skipped hour", "repeated hour", "declared in the repeated hour", "hourly", "skipped hour before midnight"],
+)
+def test_ticks_follow_daylight_saving(
+    j: Journal, clock: ManualClock, expression: str, timezone: str, start: str, expected: list[str]
+) -> None:
+    move(clock, datetime.fromisoformat(start))
+    declare(j, expression, timezone)
+    for day_and_time in expected:
+        [timer] = j.timers()
+        assert f"{timer.at:%d %H:%M}" == day_and_time
+        move(clock, timer.at)
+        assert j.fire_timers() == 1
+
+
+def test_only_the_latest_missed_tick_fires_after_a_restart(j: Journal, clock: ManualClock) -> None:
+    declare(j, "30 2 * * *")
+    clock.advance(3 * DAY)
+    declare(j, "30  2 * * *", event="new report")
+    assert fired_ticks(j) == ["2026-01-03"]
+    assert events(j) == ["new report"]
+    assert j.timers()[0].op_id == "report#timer@2026-01-04"
+
+
+def test_latest_of_a_hundred_million_missed_ticks_is_found(j: Journal, clock: ManualClock) -> None:
+    declare(j, "* * * * *")
+    move(clock, datetime.fromisoformat("2226-05-06T07:08:09Z"))
+    admin_of(j).release_timers(**BY_ANN)
+    assert fired_ticks(j) == ["2226-05-06T07:08:00+00:00"]
+
+
+def test_command_fires_a_tick_that_was_declared_in_an_empty_journal(j: Journal, clock: ManualClock) -> None:
+    declare(j, "30 2 * * *")
+    clock.advance(DAY)
+    j.execute(note, "reports", key="note")
+    assert events(j) == ["report", "noted"]
+
+
+@pytest.mark.parametrize("old, new", [("30 2 * * *", "30 4 * * *"), ("30 4 * * *", "30 2 * * *")])
+def test_changing_the_time_of_day_at_three_runs_once_that_day(
+    j: Journal, clock: ManualClock, old: str, new: str
+) -> None:
+    declare(j, old)
+    clock.advance(3 * HOUR)
+    j.fire_timers()
+    declare(j, new)
+    clock.advance(3 * HOUR)
+    assert fired_ticks(j) == ["2026-01-01"]
+    assert f"{j.timers()[0].at:%M %H %d}" == f"30 0{new[3]} 02"
+
+
+@pytest.mark.parametrize("hours, expected", [(1, []), (3, ["2026-01-01"])])
+def test_other_change_keeps_only_a_run_that_is_due(j: Journal, clock: ManualClock, hours: int, expected: Any) -> None:
+    declare(j, "30 2 * * *")
+    clock.advance(hours * HOUR)
+    declare(j, "0 0 15 * *")
+    assert fired_ticks(j) == expected
+    assert j.timers()[0].at == START + 14 * DAY
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_ticks_count_from_now_after_the_clock_has_gone_back(j: Journal, clock: ManualClock, restarts: bool) -> None:
+    declare(j, "30 2 * * *")
+    clock.advance(3 * DAY)
+    j.fire_timers()
+    clock.advance(-3 * DAY)
+    if restarts:
+        declare(j, "30 2 * * *", event="new report")
+    else:
+        j.fire_timers()
+    for _ in range(4):
+        clock.advance(DAY)
+        j.fire_timers()
+    assert fired_ticks(j) == ["2026-01-03", "2026-01-01", "2026-01-02", "2026-01-04"]
+
+
+def test_cron_continues_until_it_is_cancelled(j: Journal, clock: ManualClock) -> None:
+    declare(j, "* * * * *")
+    j.cancel_timers("reports", "report", op_id="stop")
+    clock.advance(5 * MINUTE)
+    assert fired_ticks(j) == []
+
+
+@pytest.mark.parametrize(
+    "expression, timezone, error, message",
+    [
+        ("61 * * * *", "UTC", ValueError, "Bad minute"),
+        ("0 0 30 2 *", "UTC", ValueError, "is invalid"),
+        ("0 0 */20 * 1L", "UTC", ValueError, "doesn't match any date"),
+        ("@daily", "UTC", ValueError, "five fields"),
+        ("* * * * * *", "UTC", ValueError, "five fields"),
+        (None, "UTC", TypeError, "expression must be a str"),
+        ("* * * * *", "Berlin", ValueError, "unknown time zone"),
+        ("* * * * *", "Europe", ValueError, "unknown time zone"),
+        ("* * * * *", "../../etc/passwd", ValueError, "unknown time zone"),
+        ("* * * * *", None, TypeError, "timezone must be a str"),
+    ],
+)
+def test_invalid_schedule_stores_nothing(j: Journal, expression: Any, timezone: Any, error: Any, message: str) -> None:
+    with pytest.raises(error, match=message):
+        declare(j, expression, timezone)
+    assert (j.head(), j.timers()) == (0, [])

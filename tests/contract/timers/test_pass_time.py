@@ -1,0 +1,62 @@
+"""`pass_time` and its async form."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent
+from journal.testing import ManualClock, pass_time, pass_time_async
+from tests.contract.timers.shop import DAY, ORDERS, START, set_renewal
+
+
+def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock: ManualClock) -> None:
+    start = clock.now
+
+    def renew(event: Committed) -> list[Intent]:
+        days = {1: 30, 2: 60, 3: 90}[event.sequence]  # The second timer is due as soon as it is set.
+        j.execute(set_renewal, "plan", START + days * DAY, key=event.op_id)
+        return []
+
+    with journal.open(path, clock=clock) as j:
+        j.execute(set_renewal, "plan", START + 30 * DAY, key="start")
+        pass_time(j, clock, 70 * DAY, lambda: j.recover("billing", intents=renew))
+        times = [*(event.at for event in j.read()), clock.now]
+    assert [(time - start) / 86_400e9 for time in times] == [30, 30, 60, 70]
+
+
+def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> None:
+    handled = []
+
+    def intents(event: Committed) -> list[Intent]:
+        handled.append(event.op_id)
+        return []
+
+    async def main() -> None:
+        async with journal.open_async(path, clock=clock) as j:
+            await j.cron("reports", "report", "30 2 * * *", "UTC", name="nightly")
+            with pytest.raises(TypeError, match="pass_time_async"):
+                pass_time(j, clock, DAY)  # type: ignore[arg-type]  # the mistake under test
+            await pass_time_async(j, clock, 10 * DAY, lambda: j.recover("reports", intents=intents))
+
+    asyncio.run(main())
+    assert len(handled) == 10
+
+
+def test_timer_that_cannot_fire_fails_the_test(clock: ManualClock) -> None:
+    with journal.open(":memory:", state=ORDERS, clock=clock) as j:
+        j.schedule("order-1", "expired", op_id="1", after=DAY)
+        with pytest.raises(AssertionError, match="Refused"):
+            pass_time(j, clock, 2 * DAY)
+
+        j.cancel_timers("order-1", op_id="2")
+        j.schedule("ann", "remind", op_id="3", after=DAY)
+        clock.advance(30 * DAY)
+        with pytest.raises(AssertionError, match="is due, but cannot fire"):
+            pass_time(j, clock, DAY)
+
+
+def test_journal_with_another_clock_is_rejected(clock: ManualClock) -> None:
+    with journal.open(":memory:") as j, pytest.raises(ValueError, match="clock=clock"):
+        pass_time(j, clock, DAY)
