@@ -108,3 +108,24 @@ def test_uncertain_machine_is_not_published(j: journal.Journal) -> None:
 
     with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
+
+
+def test_second_try_pays_for_cancelled_bookings_if_their_keys_lack_the_attempt(
+    j: journal.Journal, capfd: pytest.CaptureFixture[str]
+) -> None:
+    edit("trips.py", 'event.data["attempt"])', 'event.data["attempt"] if step == "card" else 0)')
+    j.append("trip-7", {"attempt": 1, "card": "empty"}, op_id="order-1")
+    j.append("trip-7", {"attempt": 2, "card": "good"}, op_id="order-2")
+
+    j.recover(0, stream="trip-7", intents=importlib.import_module("trips").trip)
+
+    assert capfd.readouterr().out.endswith("cancelling flight\ncharging good card\nsending tickets\n")
+
+
+def test_ten_declined_trips_raise_the_alarm(j: journal.Journal) -> None:
+    for number in range(10):
+        j.append(f"trip-{number}", {"attempt": 1, "card": "empty"}, op_id="order-1")
+
+    j.recover(1, intents=importlib.import_module("trips").trip)
+
+    assert Admin(j).status().refused_in_a_row == ["card"]
