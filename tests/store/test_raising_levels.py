@@ -13,10 +13,11 @@ from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import move
 from journal._storage.lmdb.store import LmdbStore
 from journal.errors import JournalBusyError
-from tests.support.cli import run
+from tests.support.cli import json_logger, run
 from tests.support.interpreter import Interpreter
 from tests.support.levels import ROW_KEY, write_at_level
 from tests.support.postgres import sql
+from tests.support.trips import COMPENSATED, Agency
 
 pytestmark = pytest.mark.slow
 
@@ -163,3 +164,45 @@ def test_level_survives_the_start_restore_and_removal_of_a_mirror(
         assert level_of(location) == TIMERS_LEVEL
         with journal.open(location) as j:
             assert j.sequence("orders") == 2
+
+
+def test_declined_charge_waits_for_the_earlier_release_and_survives_a_restart(
+    location: str, other: Interpreter
+) -> None:
+    open_as_earlier_release(other, location)
+    with journal.open(location) as j:
+        agency = Agency(j)
+        agency.order()
+        agency.decline()
+        for _ in range(2):
+            assert "upgrade or stop that process" in str(agency.recover(stream="trip-1").stopped)
+    assert (level_of(location), agency.handled) == (0, [])
+    assert "handler-pending: " in run("status", location).stdout
+
+    other.run("j.close()")
+    with journal.open(location) as agency.j:
+        assert agency.stop_reason(stream="trip-1") is None
+
+    assert (agency.requests, agency.lookups) == (COMPENSATED, [])
+    assert [error.reason for error in agency.handled] == ["Declined: no funds"]
+    assert level_of(location) == TIMERS_LEVEL
+
+
+@pytest.mark.parametrize("is_declined", [False, True])
+def test_only_a_handled_failure_raises_the_level_even_in_the_old_logs(
+    new_journal_location: Callable[[], str], tmp_path: Path, is_declined: bool
+) -> None:
+    live, restored, log = new_journal_location(), new_journal_location(), tmp_path / "old.log"
+    with journal.open(live, logger=json_logger(log)) as j:
+        agency = Agency(j)
+        agency.order()
+        j.backup(tmp_path / "backup")
+        if is_declined:
+            agency.decline()
+        agency.recover()
+
+    journal.restore(tmp_path / "backup", restored)
+    with journal.open(restored) as j:
+        j.confirm_restored(logs=[log])
+
+    assert level_of(live) == level_of(restored) == (TIMERS_LEVEL if is_declined else 0)

@@ -1,14 +1,18 @@
 """What a restore does to handled failures, and to the effects that their handlers have undone."""
 
 import json
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
-from journal import Accepted, EffectFailedError, Journal, NotPerformed
+from journal import Accepted, EffectFailedError, Intent, Journal, NotPerformed
+from journal.contrib import sql
 from tests.support.cli import json_logger
 from tests.support.stubs import Clock
 from tests.support.trips import BY, COMPENSATED, Agency, key
@@ -156,6 +160,19 @@ def test_interrupted_repeat_of_a_denied_success_ends_with_its_window(agency: Log
     clock.advance(60 * 10**9)
 
     assert (agency.stop_reason(), agency.requests) == ("uncertain", ["flight"])
+
+
+def test_sql_once_refills_a_database_that_was_restored_too(agency: LoggingAgency) -> None:
+    with closing(sqlite3.connect(":memory:", check_same_thread=False)) as database:
+        database.execute("CREATE TABLE sales (trip)")
+        sql.install(database)
+        insert = partial(sql.once, database, lambda: database.execute("INSERT INTO sales VALUES (1)").rowcount)
+        agency.intents = lambda _: [Intent("sale", insert, idempotent="forever")]
+        agency.lose_next_recovery()
+        database.executescript("DELETE FROM sales; DELETE FROM journal_once")
+
+        assert agency.stop_reason() is None
+        assert database.execute("SELECT * FROM sales").fetchall() == [(1,)]
 
 
 def test_pass_logged_does_not_pass_an_effect_with_a_handler(agency: LoggingAgency) -> None:

@@ -186,6 +186,13 @@ def test_invalid_result_of_a_handler_runs_none_of_its_intents(agency: Agency) ->
     assert agency.requests == ["flight", "hotel", "charge"]
 
 
+def test_dismissed_event_is_not_compensated(agency: Agency) -> None:
+    time_out_first(agency)
+    agency.admin.dismiss_stream("trips", "trip-1", force=True, **BY)
+
+    assert (agency.stop_reason(), agency.handled) == (None, [])
+
+
 # Failures in doubt
 
 
