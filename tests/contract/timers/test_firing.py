@@ -164,6 +164,16 @@ def test_timer_does_not_fire_if_the_clock_is_corrected_just_before(
     assert j.fire_timers() == 0
 
 
+def test_cron_does_not_fire_a_future_tick_if_the_clock_is_corrected_just_before(
+    j: Journal, clock: ManualClock, races: Races
+) -> None:
+    j.cron("reports", "report", "0 9 * * *", "UTC", name="daily")
+    clock.advance(3 * DAY)
+    races.before(Firing, "append", lambda: clock.advance(-2 * DAY))
+    j.fire_timers()
+    assert [event.op_id for event in j.read()] == ["daily#timer@2026-01-01"]
+
+
 def test_upcasts_and_tags_apply_to_the_event_of_an_older_release(open_journal: Opener) -> None:
     class Reminded(msgspec.Struct, tag=True):
         user: str
