@@ -17,6 +17,8 @@ from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.service import lmdb_of
 from tests.faults.powerloss.commands import WALLETS, pay
+from tests.faults.timers.club import Club
+from tests.faults.timers.full_disk import MOMENTS, renew_despite_full_disk
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
@@ -146,6 +148,13 @@ def test_commands_that_fill_a_disk_keep_their_keys(processes: Processes, disk: p
             for number in range(count + 1):
                 assert [event.repeated for event in pay(j, f"{index}/{number}")] == [number < count] * len(WALLETS)
         assert list(j.verify()) == []
+
+
+@pytest.mark.parametrize("moment", MOMENTS)
+def test_full_disk_loses_no_timer_or_compensation(
+    processes: Processes, disk: pathlib.Path, outside: pathlib.Path, moment: str
+) -> None:
+    processes.run(renew_despite_full_disk, Club(outside), disk / "journal", disk, moment)
 
 
 @pytest.mark.parametrize("by", ["backup", "restore"])

@@ -17,6 +17,8 @@ from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open
 from tests.faults.powerloss.commands import WALLETS, pay
+from tests.faults.timers.club import Club
+from tests.faults.timers.full_disk import MOMENTS, renew_despite_full_disk
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.processes import Processes
@@ -143,6 +145,14 @@ def test_full_disk_stores_a_command_with_its_key_or_not_at_all(small_disk: Path,
     filler.unlink()
     assert [event.repeated for event in pay(j, str(count))] == [False, False]
     assert list(j.verify()) == []
+
+
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("moment", MOMENTS)
+def test_full_disk_loses_no_timer_or_compensation(
+    cluster: Cluster, small_disk: Path, tmp_path: Path, moment: str
+) -> None:
+    renew_despite_full_disk(Club(tmp_path), cluster.url, small_disk, moment)
 
 
 def test_outcome_waits_for_a_free_connection(
