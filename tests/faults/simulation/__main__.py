@@ -9,10 +9,16 @@ from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
+from tests.faults.simulation.shop.workload import ShopSimulation
+from tests.faults.simulation.simulation import Simulation
 
-WORKLOADS = {
-    workload.name: workload for workload in (EffectSimulation, CommandSimulation, ConsumerSimulation, JobSimulation)
+WORKLOADS: dict[str, list[type[Simulation]]] = {
+    "effects": [EffectSimulation],
+    "commands": [CommandSimulation],
+    "consumers": [ConsumerSimulation, ShopSimulation],
+    "jobs": [JobSimulation],
 }
+"""Each seed runs every part of its workload."""
 
 
 def main() -> None:
@@ -29,21 +35,23 @@ def main() -> None:
         report = campaign.report(options.seed)
         print(report or "no violations")
         sys.exit(report is not None)
-    workload = WORKLOADS[options.workload]
+    parts = WORKLOADS[options.workload]
 
     if options.seed is not None:
-        simulation = workload(options.seed)
-        try:
-            simulation.run()
-        finally:
-            print(*simulation.trace, sep="\n")
+        for part in parts:
+            simulation = part(options.seed)
+            try:
+                simulation.run()
+            finally:
+                print(part.__name__, *simulation.trace, sep="\n")
         return
     steps = 0
     coverage: Counter[str] = Counter()
     for seed in range(options.first, options.first + options.count):
-        simulation = workload(seed)
-        steps += simulation.run()
-        coverage.update(simulation.coverage)
+        for part in parts:
+            simulation = part(seed)
+            steps += simulation.run()
+            coverage.update(simulation.coverage)
     print(f"{options.count} seeds from {options.first}, {steps:,} steps: no violations")
     for situation, count in coverage.items():
         print(f"{situation}: {count:,}")

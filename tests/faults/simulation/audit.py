@@ -73,6 +73,7 @@ class Audit:
         """The processes that may have left an intent in flight."""
         self._written_in: dict[StoredEffectEvent, int] = {}
         self._ran: set[StoredEffectEvent] = set()
+        self._certain_failures: set[Any] = set()
         self._in_flight: dict[bytes, Process] = {}
         self._lookups: dict[tuple[Process, Any], tuple[int, int]] = {}
         """The key's position and the time when a process last started to look it up."""
@@ -156,6 +157,8 @@ class Audit:
         self.sim.check(problem is None, str(problem), key, row.position)
 
         self.events[key].append(row)
+        if entry.reason in ("handled", "handler-pending"):
+            self._certain_failures.add(key)
         self._written_in[entry] = self.sim.steps
         self._in_flight.pop(entry.key, None)
         if entry.phase is INTENT:
@@ -187,6 +190,8 @@ class Audit:
             return "success with a rejected result was discarded"
         if last.reason == "permanent":
             return "permanent failure was replaced without an operator"
+        if entry.reason == "handled" and key in self._certain_failures:
+            return None  # An earlier record, or its line in the old logs, shows how the attempt has ended.
         if last.reason == "refusal-unconfirmed":
             return self._refusal_problem(process, key, entry, last)
         if phase is INTENT:
@@ -304,8 +309,7 @@ class Audit:
 
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
-        is_refused_action = type(write.result) is ValueError and self.sim.name == "consumers"
-        if is_refused_action or isinstance(write.result, _REJECTIONS):
+        if type(write.result) in self.sim.rejections or isinstance(write.result, _REJECTIONS):
             return
         self.sim.check(isinstance(write.result, JournalError), "unexpected error in a commit", write.result)
         if isinstance(write.request, Decision) or not process.can_commit:

@@ -52,6 +52,7 @@ class ConsumerSimulation(EffectSimulation):
     name = "consumers"
     has_delays = True
     has_timers = True
+    rejections = (ValueError,)  # An operator's action may no longer apply.
 
     def set_up(self) -> Events:
         self._stream = self.random.choice((None, None, *STREAMS))

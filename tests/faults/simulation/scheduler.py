@@ -81,9 +81,13 @@ class Scheduler:
         if not condition:
             self.violations.append(f"{problem}: {', '.join(map(repr, values))}")
 
+    def note_time(self) -> None:
+        """Observe the time of a step, before anything runs in it."""
+
     def step(self) -> None:
         """Advance time, and resume one thread or the event loop."""
         self.steps += 1
+        self.note_time()
         for thread in self.sleeping.pop(self.steps, ()):
             thread.wake()
         for waiter in [waiter for waiter, step in self.timers.items() if step <= self.steps]:

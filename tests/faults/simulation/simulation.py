@@ -17,7 +17,7 @@ from journal._core.effects.ledger import record_of
 from journal._format.records import RestoredRow, StoredEffectEvent
 from journal._storage.gaps import decide_gap
 from journal._storage.memory import MemoryStore
-from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored
+from journal._store import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
 from tests.faults.simulation.providers import Provider
@@ -47,6 +47,8 @@ class Simulation(Scheduler, abc.ABC):
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
     wait_timeout: float = 30
+    rejections: tuple[type[Exception], ...] = ()
+    """The errors with which a decision of this workload may reject its own write."""
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed)
@@ -91,6 +93,9 @@ class Simulation(Scheduler, abc.ABC):
 
     def check_record(self, process: Process, row: Row) -> None:
         """Check a new record, in addition to the audit."""
+
+    def check_write(self, process: Process, receipt: Receipt) -> None:
+        """Check a write after its records, even if it has none."""
 
     def run(self) -> int:
         """Return the number of steps. Raise `ViolationError`, with the end of the trace, if an invariant fails."""
@@ -305,7 +310,7 @@ class Simulation(Scheduler, abc.ABC):
         for process in self.processes:
             process.kill()
         self.clock_offset += 1_000
-        del self.writes[self.random.randint(0, len(self.writes)) :]
+        self.lose_writes()
         self.store = RestoredStore()
         self.store.commit(lambda: [Pending(write) for write in self.writes], 0)
         head = self.store.head()
@@ -315,6 +320,10 @@ class Simulation(Scheduler, abc.ABC):
         self.writes += opening
         self.audit.truncate(head)
         self.log(f"the journal is restored to position {head}")
+
+    def lose_writes(self) -> None:
+        """Choose the writes that a restore keeps."""
+        del self.writes[self.random.randint(0, len(self.writes)) :]
 
     def confirm(self) -> None:
         """Confirm a restore without checking the providers, which allows one repeat of each effect."""

@@ -16,12 +16,15 @@ from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.scheduler import ViolationError
+from tests.faults.simulation.shop.bugs import SHOP_BUGS
+from tests.faults.simulation.shop.workload import ShopSimulation
 from tests.faults.simulation.simulation import Simulation
 
 WORKLOADS: Final = {
     EffectSimulation: EFFECT_BUGS,
     CommandSimulation: COMMAND_BUGS,
     ConsumerSimulation: CONSUMER_BUGS,
+    ShopSimulation: SHOP_BUGS,
     JobSimulation: JOB_BUGS,
 }
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60, JobSimulation: 120}
@@ -38,10 +41,11 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
         workload(seed).run()
 
 
-def test_invariants_of_consumers_hold_in_every_counted_situation() -> None:
+@pytest.mark.parametrize("workload", [ConsumerSimulation, ShopSimulation])
+def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[Simulation]) -> None:
     coverage: Counter[str] = Counter()
     for seed in range(10 * CONSUMER_SEEDS_MIN):
-        simulation = ConsumerSimulation(seed)
+        simulation = workload(seed)
         simulation.run()
         coverage.update(simulation.coverage)
         if seed >= CONSUMER_SEEDS_MIN and all(coverage.values()):

@@ -1,0 +1,406 @@
+"""Runs the shop's clients, consumers and operator, through kills, restores and jumps of the clock."""
+
+from __future__ import annotations
+
+import io
+import re
+import tempfile
+from operator import methodcaller
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import structlog
+
+from journal import Committed, Refused, SequenceConflictError
+from journal._core.commands import _RejectedError
+from journal._core.log.cursors import read_cursor
+from journal._core.timers.firing import _OutdatedError
+from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
+from journal._runtime.logs import EventLog
+from journal._store import Receipt, Row
+from journal.admin import Admin
+from journal.errors import EffectConflictError, InvalidOperationError
+from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX
+from tests.faults.simulation.processes import Call, Observer, Process, current_call
+from tests.faults.simulation.scheduler import SECOND
+from tests.faults.simulation.shop.requests import ORDER, Action, Append, Cancel, Load, Request, Schedule, kind_of
+from tests.faults.simulation.shop.sagas import OVERRULINGS, Sagas
+from tests.faults.simulation.shop.timers import (
+    CLOSE_RACE_SECONDS,
+    CRON,
+    CRON_SECONDS,
+    DAY,
+    REPORTS,
+    WEEK,
+    CronModel,
+    TimerModel,
+)
+from tests.faults.simulation.simulation import Events, Simulation
+from tests.faults.simulation.tenants import SIGNED
+from tests.faults.simulation.waiting import CURSOR
+from tests.support.stubs import Boom
+
+START_SECONDS: Final = 1_800_000_000
+REQUESTS_MAX: Final = 40
+TIMER_EVENTS: Final = ("expired", "renewed", "reminded")
+DELAYS: Final = (0, 30, 100, 100, 300, 300, 1_000, 25 * DAY, -WEEK + 50, -8 * DAY)
+"""A negative delay is that of a timer which is imported from another system."""
+JUMPS: Final = (20, 100, 100, 400, 1_000, 3 * DAY, 30 * DAY, 30 * DAY)
+
+TOO_LATE: Final = "payments refused after the deadline"
+FIRED_BY_COMMAND: Final = "timers fired by a command"
+KILLS: Final = "kills with pending timers"
+RESTORES: Final = "restores that changed the timers"
+FORWARD: Final = "jumps of the clock forward"
+BACK: Final = "jumps of the clock back"
+
+
+class ShopProcess(Process):
+    """A process whose journal knows the status of each order."""
+
+    sim: ShopSimulation
+    reducer = ORDER
+
+    def hooks(self) -> dict[str, Any]:
+        return {"validate": self.sim.validate}
+
+
+class ShopSimulation(Simulation):
+    """Clients set, replace and cancel timers, while consumers fire them and run the sagas of their events.
+
+    The providers never lie, the operator records only the truth, and each restore has complete logs. Nothing therefore
+    excuses a second delivery.
+
+    Attributes:
+        command_times: The `now` of the last complete run of each request in each process.
+    """
+
+    name = "consumers"
+    event_probabilities = (0.03, 0.06)
+    process_type = ShopProcess
+    has_delays = True
+    has_timers = True
+    rejections = (_RejectedError, _OutdatedError, Refused)
+
+    def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
+        defaults = {"time": False, "steps": 3_000, "always-silent": 0, "unstorable-result": 0, "callers": 10}
+        super().__init__(seed, defaults | (settings or {}))
+        self.clock_offset = START_SECONDS
+        self.stall_probability = min(self.stall_probability, 0.02)
+        self._fault_levels = (0.0, 0.0, 0.0, 0.02, 0.05)
+        self.fault_probabilities["reply-lost"] = self.setting("reply-lost", 0, 0.1, 0.4)
+        self.requests: dict[str, Request] = {}
+        self.command_times: dict[tuple[Process, str], int] = {}
+        self._orders = [f"order-{number}" for number in range(self.setting("orders", 1, 3, 6))]
+        self._sent_in: dict[tuple[Process, str], int] = {}  # the step of the first call
+        self._consumers: dict[Process, Call] = {}
+        self._lost_timers: list[Committed[str]] = []
+        self._rejection: type[Exception] | None = None
+        self._lines = io.StringIO()
+        logger = structlog.wrap_logger(structlog.WriteLogger(self._lines), [structlog.processors.JSONRenderer()])
+        self._event_log = EventLog(logger, Process.journal_id)
+        self._old_lines = ""
+        self._model = TimerModel(self)
+        self._cron = CronModel(self)
+        self._sagas = Sagas(self)
+        self.coverage.update(dict.fromkeys([TOO_LATE, FIRED_BY_COMMAND, KILLS, RESTORES, FORWARD, BACK], 0))
+
+    @property
+    def seconds(self) -> int:
+        """The time on the journal's clock."""
+        return self.now() // SECOND
+
+    def set_up(self) -> Events:
+        self._observer = Observer(self).journal
+        service: Events = {
+            self._consume: (0, 8, 8),
+            self._recover: (0, 2),
+            self._fire_timers: (0, 3),
+            self._declare_cron: (0, 2),
+            self._race_deadline: (0, 6),
+        }
+        operator: Events = {
+            self.confirm: (6,),
+            self._release: (1, 4),
+            self._fire_lost_timer: (0, 8),
+            self._sagas.resolve_doubts: (3,),
+            self._sagas.overrule: (0, 1),
+            self._resolve: (0,),
+        }
+        faults: Events = {
+            self._kill: (0, 1, 3),
+            self._shut_down: (0, 1),
+            self.interrupt: (0, 0, 2),
+            self.restore: (0, 1),
+            self._set_clock: (0, 1, 4),
+            self._deploy: (0, 2),
+            self._silence: (0,),
+        }
+        return service | operator | faults
+
+    def events(self) -> list[Committed[str]]:
+        """Return the stored events."""
+        return list(self._observer.read())
+
+    # The clients
+
+    def start_random_call(self) -> None:
+        is_retry = self.requests and self.chance(0.9 if self.awaits_confirmation() else 0.3)
+        if is_retry or len(self.requests) >= REQUESTS_MAX:
+            self._send(self.random.choice(list(self.requests.values())))
+        else:
+            self._send(self._new_request(f"request-{len(self.requests)}"))
+
+    def _new_request(self, key: str) -> Request:
+        choose = self.random.choice
+        order, other = choose(self._orders), choose(self._orders)
+        delay = choose(DELAYS)
+        due = self.seconds + delay
+        expiry = Schedule(order, "expiry", f"expired {key}", choose((60, 200)), is_relative=True)
+        renewal = Schedule(order, "renewal", f"renewed {key}", due)
+        reminder = Schedule(other, None, f"reminded {key}", due)
+        cancellation = Cancel(order, choose(("expiry", "renewal", None)))
+        if self.chance(0.2):
+            return Request(key, [choose((renewal, reminder, cancellation, Cancel(REPORTS, None)))], is_direct=True)
+        commands: list[list[Action]] = [
+            [Append(order, f"placed {key}"), expiry],
+            [Append(order, f"placed {key}"), expiry, reminder],
+            _payment(order, key),
+            [renewal, Load(other)],
+            [reminder, renewal],
+            [cancellation],
+            [cancellation, renewal],
+        ]
+        for timer in self._model.of_stream(order):
+            if timer.name:
+                unchanged = Schedule(order, timer.name, timer.event, timer.due)
+                commands.append([Append(order, f"moved {key}"), unchanged])
+        return Request(key, choose(commands))
+
+    def _race_deadline(self) -> None:
+        """Pay for an order that is about to expire, or that should just have expired."""
+        for timer in self._model.pending:
+            is_close = timer.name == "expiry" and abs(timer.due - self.seconds) <= CLOSE_RACE_SECONDS
+            if is_close and len(self.requests) < REQUESTS_MAX:
+                key = f"request-{len(self.requests)}"
+                self._send(Request(key, _payment(timer.stream, key)))
+
+    def _send(self, request: Request) -> None:
+        process = self.any_process()
+        uses_now = any(isinstance(action, Schedule) and action.is_relative for action in request.actions)
+        if uses_now and (process, request.key) in self._sent_in:
+            return  # `command_times` could not tell which of two calls has committed.
+        self._sent_in.setdefault((process, request.key), self.steps)
+        self.requests[request.key] = request
+
+        def check(_: object) -> None:
+            stored = [_key_of(row.record) for row in self.audit.rows(StepRecord)]
+            self.check(request.key in stored, "command returned without storing its key", request)
+
+        self.start(request.key, request.send, check, (Refused, Boom, SequenceConflictError), process=process)
+
+    # The service
+
+    def validate(self, event: str, _status: str) -> None:
+        """Reject reminders while a bad release is deployed."""
+        if self._rejection and kind_of(event) == "reminded":
+            self._model.note_rejection(event)
+            raise self._rejection("this release has no reminders")
+
+    def _consumer_options(self) -> dict[str, Any]:
+        return {
+            "intents": self._sagas.intents,
+            "concurrency": self.random.choice((1, 3)),
+            "on_uncertain": self.random.choice(("stop", "continue")),
+        }
+
+    def _consume(self) -> None:
+        process = self.any_process()
+        if self._consumers.get(process) in self.calls or CURSOR in process.journal._ctx.consumers:
+            return
+        options = self._consumer_options() | {"start": "beginning", "retry": self.random.choice(RETRIES)}
+        self.start("consume", methodcaller("consume", CURSOR, **options), process=process)
+        self._consumers[process] = self.calls[-1]
+
+    def _recover(self) -> None:
+        """Continue from the consumer's cursor, or replay all events beside the consumer."""
+        if self._is_running("recover"):
+            return
+        if self.chance(0.5):
+            recover = methodcaller("recover", CURSOR, start="beginning", **self._consumer_options())
+        else:
+            recover = methodcaller("recover", 0, **self._consumer_options())
+        self.start("recover", recover, errors=(Boom,))
+
+    def _fire_timers(self) -> None:
+        self.start("fire_timers", methodcaller("fire_timers"))
+
+    def _declare_cron(self) -> None:
+        self.start("cron", methodcaller("cron", REPORTS, "tick", CRON, "UTC", name="report"), is_sync=True)
+
+    def _is_running(self, name: str) -> bool:
+        return any(call.name.startswith(name) for call in self.calls)
+
+    # The operator
+
+    def _release(self) -> None:
+        self.start("release", lambda j: Admin(j).release_timers(**SIGNED), is_sync=True)
+
+    def _fire_lost_timer(self) -> None:
+        if self._lost_timers and self.awaits_confirmation():
+            event = self._lost_timers.pop(0)
+
+            def fire(j: Any) -> None:
+                Admin(j).fire_timer(event.stream, event.op_id, **SIGNED)
+
+            self.start("by hand", fire, errors=(LookupError, Refused, InvalidOperationError), is_sync=True)
+
+    def confirm(self) -> None:
+        """Confirm a restore with all the old logs."""
+
+        def confirm_with_logs(j: Any) -> None:
+            with tempfile.TemporaryDirectory() as directory:
+                path = Path(directory, "old.log")
+                path.write_text(self._old_lines)
+                j.confirm_restored(logs=[path], look_up_for=0)
+
+        if self.awaits_confirmation() and not self._is_running("confirm"):
+            self.start("confirm", confirm_with_logs, is_sync=True)
+
+    # The faults
+
+    def _kill(self) -> None:
+        self.coverage[KILLS] += bool(self._model.pending)
+        super()._kill()
+
+    def _deploy(self) -> None:
+        self._rejection = None if self._rejection else self.random.choice((Refused, Boom))
+        self.log(f"reminders are rejected with {self._rejection}")
+
+    def _set_clock(self) -> None:
+        jump = self.random.choice(JUMPS) * self.random.choice((1, -1))
+        error = self.clock_offset - START_SECONDS
+        if abs(error) > DAY and self.chance(0.6):
+            jump = -error
+        self.clock_offset += jump
+        self.coverage[FORWARD if jump > 0 else BACK] += 1
+        self.log(f"the clock jumps by {jump} to {self.seconds}")
+
+    def restore(self) -> None:
+        events, timers = self.events(), self._observer.timers()
+        if not events:  # A confirmation needs at least one line.
+            return
+        super().restore()
+        for provider in self._sagas.providers.values():
+            provider.cancel_requests()
+        self._old_lines = self._lines.getvalue()
+        self._observer = Observer(self).journal
+        self._cron.due = self._listed_tick()
+        self._lost_timers = [event for event in events[len(self.events()) :] if kind_of(event.data) in TIMER_EVENTS]
+        self.coverage[RESTORES] += timers != self._observer.timers()
+
+    def lose_writes(self) -> None:
+        super().lose_writes()
+        self._model.restore(len(self.writes))
+
+    # The checks
+
+    def note_time(self) -> None:
+        self._model.note_time(is_releasing=self._is_running("release"))
+        self._cron.note_time()
+
+    def check_record(self, process: Process, row: Row) -> None:
+        if isinstance(row.record, StoredEffectEvent):
+            self._sagas.check_record(row.record)
+
+    def check_write(self, process: Process, receipt: Receipt) -> None:
+        self._event_log.committed(receipt, None)  # A process's own logger would lose lines in a crash.
+        for record in receipt.write.records:
+            if isinstance(record, OperationRecord):
+                self._check_event(process, record)
+            elif isinstance(record, StepRecord) and (key := _key_of(record)):
+                request = self.requests[key]
+                self.log(f"{process} commits {request} at {self.seconds}")
+                began_at = self.command_times.get((process, key), self.seconds)
+                self._model.apply(request, began_at, self._sent_in[process, key])
+                if Cancel(REPORTS, None) in request.actions:
+                    self._cron.due = None
+        self._model.compare([timer for timer in self._observer.timers() if timer.stream != REPORTS])
+        self._cron.compare(self._listed_tick(), is_declaring=self._is_running("cron"))
+        self.note_time()
+        self._model.back_up(len(self.writes))
+
+    def _check_event(self, process: Process, record: OperationRecord) -> None:
+        event = msgspec.json.decode(record.payload)
+        self.log(f"{process} appends {event!r} to {record.stream} as {record.op_id} at {self.seconds}")
+        if record.stream == REPORTS:
+            self._cron.fire(record.op_id)
+        elif kind_of(event) in TIMER_EVENTS:
+            call = current_call.get(None)  # A task commits in a thread that belongs to no call.
+            caller = call.name if call else ""
+            self._model.fire(record.stream, event, record.op_id, is_by_hand=caller.startswith("by hand"))
+            self.coverage[FIRED_BY_COMMAND] += caller.startswith("request")
+        self._model.note_event(record.stream)
+
+    def _listed_tick(self) -> int | None:
+        return next((int(timer.at.timestamp()) for timer in self._observer.timers(REPORTS)), None)
+
+    def _check_error(self, call: Call, error: BaseException, expected: tuple[type[Exception], ...]) -> None:
+        super()._check_error(call, error, expected)
+        self.coverage[TOO_LATE] += call.name.startswith("request") and isinstance(error, Refused)
+        self.coverage[OVERRULINGS] += call.name.startswith("overrule") and isinstance(error, EffectConflictError)
+
+    def recover_and_check(self) -> None:
+        """Check that a consumer fires every remaining timer and finishes every saga, and that a replay adds nothing."""
+        self._rejection = None
+        self.confirm()
+        self.drain(self.checked_step)
+        self._declare_cron()
+        self.drain(self.checked_step)
+        # A cron doesn't count again after a step back that could be mere skew, so it can be one tick ahead.
+        self.check(self._cron.due and self._cron.due <= self.seconds + 2 * CRON_SECONDS, "cron is in the future")
+        self.clock_offset += max([2 * CRON_SECONDS, *(timer.due - self.seconds for timer in self._model.pending)])
+        end = self.steps + UNBLOCKING_STEPS_MAX
+        while unfinished := self._unfinished():
+            self.check(self.steps < end, unfinished, self._model.pending)
+            self._consume()
+            self._attend()
+            for _ in range(ATTENDANCE_STEPS):
+                self.checked_step()
+        self.any_process().shut_down()
+        self.drain(self.checked_step)
+        for event in self.events():
+            self._sagas.check_finished(event)
+
+        head = self.audit.head
+        replay = self.finish("recover", methodcaller("recover", 0, **self._consumer_options()))
+        is_clean = not replay.stopped and not replay.failed_permanently
+        self.check(is_clean and self.audit.head == head, "replay did something", replay)
+
+    def _attend(self) -> None:
+        """Do what only an operator can: resolve charges, release held timers, and cancel those that are stale."""
+        self._sagas.resolve_doubts()
+        times = [timer.due for timer in self._model.pending] + [self._cron.due or self.seconds]
+        if self.seconds - min(times) > WEEK:
+            self._release()
+        for timer in self._model.pending:
+            if timer.is_stale:
+                self._send(Request(f"request-{len(self.requests)}", [Cancel(timer.stream, None)], is_direct=True))
+
+    def _unfinished(self) -> str | None:
+        if self._model.pending or (self._cron.due or 0) <= self.seconds:
+            return "timer never fired"
+        if read_cursor(self.store, CURSOR) < self.events()[-1].position:
+            return "consumer did not catch up"
+        return None
+
+
+def _payment(order: str, key: str) -> list[Action]:
+    return [Append(order, f"paid {key}"), Cancel(order, "expiry")]
+
+
+def _key_of(record: StepRecord) -> str | None:
+    """Return the key of a step's request, if it has one. The stored key of a direct call has other parts too."""
+    found = re.search(rb"request-\d+", record.key)
+    return found[0].decode() if found else None
