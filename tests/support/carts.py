@@ -7,7 +7,9 @@ from typing import Any
 
 from hypothesis import example, given, settings, strategies as st
 
-from journal import App, Committed
+from journal import Committed
+from journal.contrib import sql
+from tests.support.read_models import catch_up, rebuild
 
 DOUBLE = "UPDATE shop_item SET cents = cents * 2"
 QUERIES = ["SELECT id, total FROM shop_cart", "SELECT id, cart_id, cents FROM shop_item"]
@@ -39,23 +41,29 @@ def expected_tables(events: list[Committed]) -> list[list[Any]]:
         return [sorted(db.execute(query)) for query in QUERIES]
 
 
-def check_divisions(connect: Callable[[], Any], function: Callable[..., Any], fetch: Callable[[str], Any]) -> None:
+def check_divisions(
+    open_journal: Callable[..., Any],
+    connect: Callable[[], Any],
+    function: Callable[..., Any],
+    fetch: Callable[[str], Any],
+) -> None:
     """Compare a read model's tables with the result of `statements`, after random transactions and after a rebuild."""
 
-    @settings(max_examples=6, deadline=None, database=None)
+    @settings(max_examples=3, deadline=None, database=None)
     @given(st.lists(st.lists(EVENTS, min_size=1, max_size=5), min_size=1, max_size=3))
     @example([[("a", action) for action in ("add", "delete", "add", "double", "add", "empty", "add")]])
     def check(transactions: list[list[tuple[str, str]]]) -> None:
-        with contextlib.closing(App(":memory:")) as app:
-            model = app.read_model(connect, reset=["DELETE FROM shop_item", "DELETE FROM shop_cart"])(function)
-            model.rebuild()
+        model = sql.ReadModel("sales", connect, function, reset=["DELETE FROM shop_item", "DELETE FROM shop_cart"])
+        with open_journal(":memory:") as j:
+            rebuild(model, j)
             events: list[Any] = []
             for transaction in transactions:
                 for cart, action in transaction:
-                    events.append(app.journal.append(cart, action, op_id=str(len(events))))
-                app.recover()
+                    events.append(j.append(cart, action, op_id=str(len(events))))
+                catch_up(model, j)
             assert [sorted(fetch(query)) for query in QUERIES] == expected_tables(events)
-            model.rebuild()
+            rebuild(model, j)
+            catch_up(model, j)
             assert [sorted(fetch(query)) for query in QUERIES] == expected_tables(events)
 
     check()

@@ -81,7 +81,7 @@ async def acquire(stack: contextlib.AsyncExitStack, connect: Callable[[], Any], 
     elif inspect.iscoroutine(db):
         db.close()
         raise unsupported(db)
-    elif isinstance(db, contextlib.AbstractAsyncContextManager):
+    elif _needs_async_with(db):
         raise unsupported(db)
 
     if is_instance(db, "sqlalchemy.ext.asyncio", "AsyncConnection") and db.sync_connection is not None:
@@ -127,9 +127,14 @@ async def resolved(result: Any) -> Any:
 
 async def enter(stack: contextlib.AsyncExitStack, value: Any) -> Any:
     """Enter a plain or async context manager. Return any other value as it is."""
-    if isinstance(value, contextlib.AbstractAsyncContextManager):
+    if _needs_async_with(value):
         return await stack.enter_async_context(value)
     return stack.enter_context(value) if isinstance(value, contextlib.AbstractContextManager) else value
+
+
+def _needs_async_with(value: object) -> bool:
+    is_async = isinstance(value, contextlib.AbstractAsyncContextManager)
+    return is_async and not isinstance(value, contextlib.AbstractContextManager)
 
 
 def _is_session(db: object) -> bool:

@@ -69,8 +69,8 @@ class Shop:
     def sell(self, j: Journal, *amounts: Any, stream: str = "till") -> int:
         for cents in amounts:
             self.clock.advance()  # Events with the same time count as one commit.
-            event = j.append(stream, cents, op_id=f"sale-{cents}")
-        return event.position
+            j.append(stream, cents, op_id=f"sale-{cents}")
+        return j.head()
 
     def execute(self, script: str) -> None:
         with contextlib.closing(self.connect()) as db:
@@ -154,7 +154,7 @@ def test_operator_can_end_the_backoff(j: Journal, shop: Shop) -> None:
 
 
 def test_error_after_the_commit_does_not_repeat_the_page(j: Journal, shop: Shop) -> None:
-    errors = []
+    errors: list[Exception] = []
 
     class Connection(sqlite3.Connection):
         def close(self) -> None:

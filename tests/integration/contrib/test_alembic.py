@@ -75,7 +75,9 @@ class Project:
             def sales(db: sa.Connection, event: Committed) -> None: ...
 
             sales.rebuild()
-        assert {"journal_once", "journal_read_models", "vault_keys"} <= self.relations()
+        with journal.open(":memory:") as j:
+            sql.ReadModel("sales", self.engine.connect, lambda db, event: None, reset=["SELECT 1"]).rebuild(j)
+        assert {"journal_once", "journal_projections", "journal_read_models", "vault_keys"} <= self.relations()
 
     def relations(self) -> set[str]:
         """Return the names of the tables and indexes. Those outside the default schema are qualified."""
@@ -154,7 +156,7 @@ def test_migration_changes_only_the_tables_of_the_application(project: Project, 
 
 @pytest.mark.parametrize("project", ["sqlite"], indirect=True)
 def test_tables_that_only_share_a_name_are_dropped(project: Project) -> None:
-    for name in ("journal_once", "journal_read_models", "vault_keys", "log", "receipts"):
+    for name in ("journal_once", "journal_projections", "journal_read_models", "vault_keys", "log", "receipts"):
         project.execute(f"CREATE TABLE {name} (id INTEGER, name TEXT, subject TEXT)")
 
     project.migrate()

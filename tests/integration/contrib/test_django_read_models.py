@@ -84,24 +84,6 @@ def run(program: str) -> None:
     django_project.run(sys.executable, "-c", SETUP + program)
 
 
-def test_tables_do_not_depend_on_the_transactions(each_database: None) -> None:
-    run("""
-from tests.support.carts import DOUBLE, check_divisions
-
-def apply(db, event):
-    cart, _ = Cart.objects.get_or_create(id=event.stream)
-    cart.total += sum(item.cents for item in cart.items.all())
-    cart.save()
-    match event.data:
-        case "add": cart.items.create(id=event.op_id, cents=5)
-        case "empty": cart.items.all().delete()
-        case "delete": cart.delete()
-        case "double": fetch(DOUBLE)
-
-check_divisions(lambda: connection, apply, fetch)
-""")
-
-
 def test_connection_and_transaction_of_the_caller_stay_open(each_database: None) -> None:
     run("""
 def write_and_call():

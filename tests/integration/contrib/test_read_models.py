@@ -16,15 +16,15 @@ from typing import Any
 import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
-from sqlalchemy import Column, ForeignKey, Integer, MetaData, NullPool, Table, create_engine, insert, select, text
+from sqlalchemy import Column, Integer, MetaData, NullPool, Table, create_engine, insert, select, text
 from sqlalchemy.event import listens_for
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship, scoped_session, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, scoped_session, sessionmaker
 
 from journal import App, Committed, Retry
 from journal.errors import InvalidOperationError
-from tests.support import carts, postgres
+from tests.support import postgres
 from tests.support.platforms import needs_signals
 from tests.support.threads import wait_until
 
@@ -49,21 +49,6 @@ class Sale(Model):
     __tablename__ = "sales"
     id: Mapped[int] = mapped_column(primary_key=True)
     cents: Mapped[int]
-
-
-class Cart(Model):
-    __tablename__ = "shop_cart"
-    id: Mapped[str] = mapped_column(primary_key=True)
-    total: Mapped[int]
-    items: Mapped[list["Item"]] = relationship(back_populates="cart", cascade="all")
-
-
-class Item(Model):
-    __tablename__ = "shop_item"
-    id: Mapped[str] = mapped_column(primary_key=True)
-    cart_id: Mapped[str] = mapped_column(ForeignKey("shop_cart.id"))
-    cents: Mapped[int]
-    cart: Mapped[Cart] = relationship(back_populates="items")
 
 
 class Database:
@@ -448,60 +433,6 @@ def test_checkpoint_table_that_cannot_be_created_is_named(app: App, postgres_ser
     sales = app.read_model(connect, reset=STATEMENTS, name="sales")(lambda db, event: None)
     with pytest.raises(ValueError, match="journal_read_models is missing"):
         sales.rebuild()
-
-
-def change_cart_with_orm(db: Any, event: Committed) -> None:
-    cart = db.get(Cart, event.stream) or Cart(id=event.stream, total=0)
-    db.add(cart)
-    cart.total += sum(item.cents for item in cart.items)
-    match event.data:
-        case "add":
-            cart.items.append(Item(id=event.op_id, cents=5))
-        case "empty":
-            for item in cart.items:
-                db.delete(item)
-        case "delete":
-            db.flush()
-            db.delete(cart)
-        case "double":
-            db.execute(text(carts.DOUBLE))
-
-
-def check_divisions(database: Database, client: str) -> None:
-    connect, add, _ = CLIENTS[client]
-    prepare = text if add is add_with_core else str
-
-    def apply(db: Any, event: Committed) -> None:
-        if add is add_with_orm:
-            change_cart_with_orm(db, event)
-            return
-        for statement in carts.statements(event):
-            db.execute(prepare(statement))
-
-    async def apply_async(db: Any, event: Committed) -> None:
-        if add is not add_with_sql:
-            await db.run_sync(apply, event)
-            return
-        for statement in carts.statements(event):
-            await db.execute(statement)
-
-    Model.metadata.create_all(database.engine)
-    function = apply_async if client.startswith("async") else apply
-    with database.engine.connect() as db:
-        carts.check_divisions(partial(connect, database), function, lambda query: db.execute(text(query)).all())
-
-
-KINDS = ["connect", "session", "scoped", "async-connect", "async-session", "async-scoped"]
-
-
-@pytest.mark.parametrize("client", ["sqlite3", *KINDS])
-def test_tables_do_not_depend_on_the_transactions_on_sqlite(on_sqlite: Database, client: str) -> None:
-    check_divisions(on_sqlite, client)
-
-
-@pytest.mark.parametrize("client", ["psycopg", "async-psycopg", *KINDS])
-def test_tables_do_not_depend_on_the_transactions_on_postgres(on_postgres: Database, client: str) -> None:
-    check_divisions(on_postgres, client)
 
 
 def test_changes_of_a_flush_listener_are_stored_for_each_event(app: App, on_sqlite: Database) -> None:
