@@ -13,6 +13,7 @@ import pytest
 
 from journal import Committed, Journal, Retry
 from journal._core.consumers.control import Control
+from journal._core.consumers.pages import Pager
 from journal.contrib import sql
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.projection import SqlProjection
@@ -610,6 +611,23 @@ def test_running_model_stops_at_a_checkpoint_that_has_become_unusable(
         shop.sell(j, 2)
         failed = wait_for_error(j, problem)
     assert (shop.rows(), failed.cursor < position) == ([1], is_rewound)
+
+
+def test_event_that_the_database_has_lost_cannot_be_erased_once_it_was_read_again(
+    j: Journal, shop: Shop, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def try_to_erase() -> None:
+        with contextlib.suppress(InvalidCompactionError):
+            admin_of(j).erase_stream("till", actor="eve", reason="asked")
+
+    monkeypatch.setattr(SqlProjection, "_idle_seconds", 0.01)
+    with running(shop.model(), j):
+        j.wait_for_cursor("sales", shop.sell(j, 1))
+        races.after(Pager, "read", try_to_erase)
+        shop.execute("DELETE FROM sales; UPDATE journal_projections SET position = 0")
+        wait_until(shop.rows)
+
+    assert shop.rows() == [event.data for event in j.read()]
 
 
 def test_tables_of_another_journal_are_kept_until_a_rebuild(
