@@ -138,7 +138,7 @@ class AsyncFacade:
     def __init__(self) -> None:
         self._loop = Loop()
 
-    def open(self, path: Path, **options: Any) -> Any:
+    def open(self, path: Path | str, **options: Any) -> Any:
         async def start() -> AsyncJournal:
             return await journal.open_async(path, **options)
 
