@@ -106,7 +106,7 @@ def print_stream(stream: str, timers: list[Timer], path: str) -> None:
     for timer in timers:
         print()
         details = {"State": timer.state, "ID": common.format_key(timer.op_id), "Event": common.format_json(timer.data)}
-        _print_facts(_facts_of(timer) | details)
+        _print_facts({**_facts_of(timer), **details})
     _print_cancel_commands(timers, path)
 
 

@@ -94,13 +94,13 @@ def test_incomplete_command_fails_and_names_the_right_one(path: Path, line: str,
     assert advice in result.stderr
 
 
-def test_help_lists_at_most_22_commands_and_starts_with_status() -> None:
+def test_help_lists_at_most_24_commands_and_starts_with_status() -> None:
     result = run()
 
     shown = re.findall(r"^│ ([a-z][a-z-]+) ", result.output, re.MULTILINE)
     assert (result.exit_code, shown[0]) == (2, "status")
     assert {*shown} == {name.split()[0] for name in ROOT.commands}
-    assert len(shown) <= 22
+    assert len(shown) <= 24
 
 
 def test_unlisted_command_is_named_in_the_help_of_its_parent() -> None:

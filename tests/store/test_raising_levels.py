@@ -12,7 +12,8 @@ from journal._format.records import TIMERS_LEVEL
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import move
 from journal._storage.lmdb.store import LmdbStore
-from journal.errors import JournalBusyError
+from journal._store import MIRROR_KEY
+from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.cli import json_logger, run
 from tests.support.interpreter import Interpreter
 from tests.support.levels import ROW_KEY, write_at_level
@@ -206,3 +207,16 @@ def test_only_a_handled_failure_raises_the_level_even_in_the_old_logs(
         j.confirm_restored(logs=[log])
 
     assert level_of(live) == level_of(restored) == (TIMERS_LEVEL if is_declined else 0)
+
+
+@pytest.mark.not_on("win32", reason="there are no mirrors")
+def test_corrupt_key_does_not_turn_the_mirror_off_at_a_higher_level(tmp_path: Path) -> None:
+    mirror = tmp_path / "mirror"
+    mirror.mkdir()
+    with journal.open(tmp_path / "shop", mirror=mirror, create=True) as j:
+        write_at_level(j)
+    data = tmp_path / "shop" / "data.mdb"
+    data.write_bytes(data.read_bytes().replace(MIRROR_KEY, MIRROR_KEY[:-1] + b"s"))
+
+    with pytest.raises(CorruptRecordError):
+        journal.open(tmp_path / "shop")

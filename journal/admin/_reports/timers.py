@@ -26,8 +26,8 @@ _FAILURES: Final = {
     "stale": (
         "Stale timers",
         (
-            "These timers were refused, and aren't retried because their streams have changed since. Each one blocks the "
-            "later timers of its stream until you cancel it. If its event should still be appended, call "
+            "These timers were refused, and aren't retried because their streams have changed since. Each one blocks "
+            "the later timers of its stream until you cancel it. If its event should still be appended, call "
             "Admin.fire_timer() from your service's code instead."
         ),
     ),

@@ -23,6 +23,7 @@ from tests.support.incident import Collector
 ALTERNATIVES = {
     "retry": [["job_id", "--all", "--consumer"]],
     "cancel": [["job_id", "--all"]],
+    "cancel-timer": [["timer"]],
     "erase": [["job_id", "--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
     "skip": [["position", "--all", "--stream"]],
@@ -192,6 +193,9 @@ class Incident(Collector):
                 self.park("invoice-1")
             case "resume":
                 self.admin.pause("handler", "collect", actor="ann", reason="outage")
+            case "cancel-timer":
+                self.app.journal.cron("reports", "nightly", "30 2 * * *", "UTC", name="nightly")
+                self.values |= {"stream": "reports", "timer": "nightly"}
             case "rebuild":
                 self.values["name"] = "sales"
             case "jobs run-schedule":

@@ -73,6 +73,10 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "jobs_overdue": 0,
         "known_duplicates": 0,
         "mirror_problem": 0,
+        "timer_late_seconds": 0,
+        "timer_streams_pending": 0,
+        "timer_streams_failing": 0,
+        "timer_streams_held": 0,
         "oldest_call_age_seconds": 0,
     }
 
