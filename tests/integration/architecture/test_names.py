@@ -139,12 +139,6 @@ def test_no_two_classes_share_a_name() -> None:
     counts = Counter(re.findall(r"^class _?(\w+)", source, re.MULTILINE))
 
     assert {name for name, count in counts.items() if count > 1} == {
-        # The read models of `App` have their own versions of these.
-        "Checkpoint",
-        "ModelConnection",
-        "Projection",
-        "ReadModel",
-        "Tables",
         "Call",  # The input of a Django task, whose type is stored.
         # Each of these stands for the public class, and users see its name in an error, a signature or a repr.
         "EffectInFlightError",
