@@ -29,6 +29,7 @@ SUITES = {
     "tenants": "tenants",
     "blocked": "blocked.suite",
     "recover": "recover.suite",
+    "timers": "timers.suite",
     "forget": "forget",
     "mirror": "mirror",
     "lock": "lock",

@@ -22,6 +22,7 @@ V = TypeVar("V")
 RATIO_COLUMN = "Ratio, min / median / max"
 _REQUIREMENTS = {
     "absurd-sdk": "absurd-sdk absurdctl",
+    "apscheduler": "'apscheduler[sqlalchemy]<4'",
     "eventsourcing": "'eventsourcing<10'",
     "pgqueuer": "'pgqueuer[asyncpg]'",
     "psycopg": "'psycopg[binary,pool]'",

@@ -198,6 +198,18 @@ def test_blocked_suite_reports_each_phase_and_target(tmp_path: Path) -> None:
     assert "None: met" in output
 
 
+@pytest.mark.slow(nightly=True)
+def test_timers_suite_reports_each_comparison_and_target(tmp_path: Path) -> None:
+    arguments = ["timers", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert len(compared_rows(output, "timers per second in a burst")) == 3
+    assert len(compared_rows(output, "milliseconds for a call")) == 6
+    assert output.count(": met") + output.count(": **missed**") == 10
+    assert "Under 50: met" in output
+
+
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path, "local", "unit")
 
