@@ -55,6 +55,19 @@ def test_only_the_latest_missed_tick_fires_after_a_restart(j: Journal, clock: Ma
     assert j.timers()[0].op_id == "report#timer@2026-01-04"
 
 
+@pytest.mark.parametrize("by_command", [False, True])
+def test_latest_missed_tick_does_not_overtake_an_earlier_timer(
+    j: Journal, clock: ManualClock, by_command: bool
+) -> None:
+    j.cron("shop", "opened", "0 9 * * *", "UTC", name="open")
+    j.cron("shop", "closed", "0 17 * * *", "UTC", name="close")
+    clock.advance(2 * DAY + 10 * HOUR)
+    if not by_command:
+        assert j.fire_timers() == 2
+    j.execute(note, "shop", key="note")
+    assert [event.op_id for event in j.read()] == ["close#timer@2026-01-02", "open#timer@2026-01-03", "note"]
+
+
 def test_latest_of_a_hundred_million_missed_ticks_is_found(j: Journal, clock: ManualClock) -> None:
     declare(j, "* * * * *")
     move(clock, datetime.fromisoformat("2226-05-06T07:08:09Z"))
