@@ -30,7 +30,8 @@ import httpx
 from sqlalchemy import NullPool, create_engine, text
 
 from docs.examples.billing import providers
-from tests.support.examples import TIMEOUT_SECONDS, Example, SharedClock
+from tests.support.examples import Example
+from tests.support.workers import TIMEOUT_SECONDS, SharedClock
 
 BERLIN = ZoneInfo("Europe/Berlin")
 _AUDIT = """

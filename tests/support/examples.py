@@ -1,143 +1,43 @@
-"""Runs a service from docs/examples in worker processes that a test can kill. See `shop.py` and `billing.py`."""
+"""Runs a service that is built on `App` in worker processes that a test can kill. See `shop.py`."""
 
 import contextlib
-import importlib
-import multiprocessing
 import os
-import queue
-import socket
 import time
-from collections import Counter, deque
-from collections.abc import Collection, Iterator
 from datetime import timedelta
-from multiprocessing.process import BaseProcess
-from typing import Any, NamedTuple, Self
-
-import fastapi  # noqa: F401 - preloaded for the workers
-import httpx
-import psutil
-import uvicorn
-from stripe import Charge  # noqa: F401 - preloaded for the workers
+from functools import partial
+from types import ModuleType
+from typing import Any
 
 from journal import App, Journal
 from journal.admin import Admin
 from journal.values import JobInfo
-
-EVENTS = ("charge-received", "mail-started", "mail-stored")
-TIMEOUT_SECONDS = 120
+from tests.support.workers import TIMEOUT_SECONDS, Override, SharedClock, Workers
 
 
-class Kill(NamedTuple):
-    """Kills the next worker that causes one of `EVENTS`, before it gets a response.
-
-    With a `description`, only such events count, and those with a description in `spared` never do. The first `skip`
-    of the counted ones are ignored.
-    """
-
-    event: str
-    description: str | None = None
-    skip: int = 0
-    spared: Collection[str] = ()
-
-
-class SharedClock:
-    """A clock that a test advances for all processes. If it `is_running`, it follows real time as well."""
-
-    def __init__(self, now: int, *, is_running: bool) -> None:
-        self._is_running = is_running
-        self._offset = multiprocessing.get_context("forkserver").RawValue("q", now - self._base())
-
-    def __call__(self) -> int:
-        return int(self._base() + self._offset.value)
-
-    def advance(self, duration: timedelta) -> None:
-        self._offset.value += int(duration.total_seconds() * 1e9)
-
-    def _base(self) -> int:
-        return time.monotonic_ns() if self._is_running else 0
-
-
-class Example(contextlib.ExitStack):
-    """The providers, and workers that share a listening socket and a clock. A subclass sets `providers`.
+class Example(Workers):
+    """Workers that run jobs.
 
     Attributes:
         app: An app without handlers on the service's journal, for `jobs()` and `journal`.
-        environment: The environment variables with which the workers import the service.
-        events: How often the providers saw each event and description.
-        planned: The kills to make, one after another. `wait_until_idle` replaces the killed workers.
         shares_clock: Whether the workers get the clock, through `App.override`. Otherwise they run as in production.
     """
 
-    providers: Any
     shares_clock = True
-
-    def __init__(self, module: str, location: str | os.PathLike[str], workers: int, clock: SharedClock) -> None:
-        super().__init__()
-        self.clock = clock
-        self.environment: dict[str, str] = {}
-        self.events: Counter[tuple[str, str]] = Counter()
-        self.workers: list[BaseProcess] = []
-        self.kills = 0
-        self._module, self._location, self._worker_count = module, location, workers
-        self._context = multiprocessing.get_context("forkserver")
-        self._context.set_forkserver_preload(["pytest", __name__, type(self).__module__])
-        self.planned: deque[Kill] = deque()
-        self._victims: set[BaseProcess] = set()
-        self._killed: queue.SimpleQueue[BaseProcess] = queue.SimpleQueue()
-
-    def __enter__(self) -> Self:
-        with contextlib.ExitStack() as stack:
-            self.environment |= stack.enter_context(self.providers.running())
-            self._socket = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-            self._client = stack.enter_context(httpx.Client(headers={"Connection": "close"}, timeout=TIMEOUT_SECONDS))
-            stack.callback(self.stop)
-            self.start(self._location)
-            self.push(stack.pop_all())
-        return self
 
     def start(self, location: str | os.PathLike[str]) -> None:
         self.app = App(location, clock=self.clock)
         self.app.journal.head()  # This creates the journal, which the service does not.
-        self.environment["JOURNAL_URL"] = os.fspath(location)
-        for _ in range(self._worker_count):
-            self._start_worker()
+        super().start(location)
 
     def stop(self) -> None:
-        """Kill the workers and close the journal. The providers keep running."""
-        while self.workers:
-            self._remove(self.workers[0])
+        super().stop()
         self.app.close()
-
-    def post(self, path: str, **options: Any) -> None:
-        """Send a request to the service. Resend it if its worker is killed."""
-        url = f"http://127.0.0.1:{self._socket.getsockname()[1]}{path}"
-        while True:
-            with contextlib.suppress(httpx.NetworkError, httpx.RemoteProtocolError):
-                self._client.post(url, **options).raise_for_status()
-                return
-
-    def kill(self, worker: BaseProcess) -> None:
-        """Send SIGKILL to a worker and start its replacement."""
-        self._remove(worker)
-        assert worker.exitcode == -9
-        self.kills += 1
-        self._start_worker()
-
-    @contextlib.contextmanager
-    def kill_at(self, event: str) -> Iterator[None]:
-        """Kill the next worker that causes one of `EVENTS`, before it gets a response. Replace it after the block."""
-        kills = self.kills
-        self.planned.append(Kill(event))
-        yield
-        if self.kills == kills:
-            self.kill(self._killed.get(timeout=TIMEOUT_SECONDS))
 
     def wait_until_idle(self) -> None:
         """Wait until no job is running, is due, or waits only for children that have finished."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
-            while not self._killed.empty():
-                self.kill(self._killed.get())
+            self.replace_killed()
             head = self.app.journal.head()
             busy = [job for job in self.app.jobs() if self._is_busy(job)]
             if not busy and head == self.app.journal.head():
@@ -168,62 +68,12 @@ class Example(contextlib.ExitStack):
         children = self.app.jobs(parent=(job.handler, job.id))
         return all(child.status in ("completed", "failed", "cancelled") for child in children)
 
-    def _remove(self, worker: BaseProcess) -> None:
-        self.workers.remove(worker)
-        worker.kill()
-        worker.join()
-
-    def _start_worker(self) -> None:
-        reader, writer = self._context.Pipe(duplex=False)
-        with reader:
-            with writer:
-                clock = self.clock if self.shares_clock else None
-                arguments = (self._module, self.environment, self._socket, clock, writer)
-                worker = self._context.Process(target=_serve, args=arguments)
-                worker.start()
-            self.workers.append(worker)
-            reader.recv()
-
-    def _on_event(self, event: str, description: str, port: int) -> None:
-        self.events[event, description] += 1
-        if not self.planned:
-            return
-        kill = self.planned[0]
-        is_selected = event == kill.event and kill.description in (None, description)
-        if not is_selected or description in kill.spared:
-            return
-        if kill.skip:
-            self.planned[0] = kill._replace(skip=kill.skip - 1)
-            return
-        for worker in self.workers.copy():
-            if worker not in self._victims and _uses_port(worker, port):
-                self.planned.popleft()
-                self._victims.add(worker)
-                worker.kill()
-                self._killed.put(worker)
-                return
+    def _override(self) -> Override:
+        return partial(_override_app, self.clock) if self.shares_clock else contextlib.nullcontext
 
 
-def _uses_port(worker: BaseProcess, port: int) -> bool:
-    try:
-        return any(port in each.laddr for each in psutil.Process(worker.pid).net_connections())
-    except psutil.NoSuchProcess:
-        return False
-
-
-def _serve(
-    module: str, environment: dict[str, str], listener: socket.socket, clock: SharedClock | None, ready: Any
-) -> None:
-    os.environ.update(environment)
-    service = importlib.import_module(module)
-
-    class Server(uvicorn.Server):
-        async def main_loop(self) -> None:
-            ready.send(None)
-            await super().main_loop()
-
-    with service.app.override(environment["JOURNAL_URL"], clock=clock) if clock else contextlib.nullcontext():
-        Server(uvicorn.Config(service.api, log_level="warning", ws="none")).run([listener])
+def _override_app(clock: SharedClock, service: ModuleType) -> Any:
+    return service.app.override(os.environ["JOURNAL_URL"], clock=clock)
 
 
 def uncertain_arguments(j: Journal) -> list[dict[str, Any]]:

@@ -13,7 +13,8 @@ import os
 import time
 
 from docs.examples.shop.providers import Providers
-from tests.support.examples import Example, SharedClock
+from tests.support.examples import Example
+from tests.support.workers import SharedClock
 
 
 class Shop(Example):

@@ -21,8 +21,9 @@ from journal.admin import Admin
 from tests.faults.bank import checks
 from tests.faults.chaos.faults import Faults, Server
 from tests.faults.chaos.service import SILENCE
-from tests.support.examples import TIMEOUT_SECONDS, Example, SharedClock
+from tests.support.examples import Example
 from tests.support.threads import BackgroundCall, wait_until
+from tests.support.workers import TIMEOUT_SECONDS, SharedClock
 
 KILL_POINTS = (
     "after-receipt",

@@ -4,7 +4,7 @@ import time
 from datetime import timedelta
 from pathlib import Path
 
-from tests.support.examples import SharedClock
+from tests.support.workers import SharedClock
 
 
 class FileClock(SharedClock):

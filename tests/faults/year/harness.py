@@ -28,8 +28,9 @@ from tests.faults.year.clock import FileClock
 from tests.faults.year.model import Model, address_of
 from tests.faults.year.releases import Release, migrate
 from tests.support import cli
-from tests.support.examples import TIMEOUT_SECONDS, Example
+from tests.support.examples import Example
 from tests.support.threads import BackgroundCall, wait_until
+from tests.support.workers import TIMEOUT_SECONDS
 
 SERVICE = "tests.faults.year.service"
 APP = f"{SERVICE}:app"

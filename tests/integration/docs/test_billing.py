@@ -21,8 +21,9 @@ from journal.admin import Admin
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.billing import BERLIN, Billing
-from tests.support.examples import EVENTS, Kill, uncertain_arguments
+from tests.support.examples import uncertain_arguments
 from tests.support.postgres import Cluster, free_port
+from tests.support.workers import EVENTS, Kill
 
 EXAMPLE = ROOT / "docs" / "examples" / "billing"
 INVOICES, KILLS = (300, 20) if os.environ.get("JOURNAL_TEST_FULL_SIZE") else (39, 4)

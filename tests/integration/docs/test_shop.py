@@ -13,8 +13,9 @@ import httpx
 from journal import Retry
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
-from tests.support.examples import EVENTS, uncertain_arguments
+from tests.support.examples import uncertain_arguments
 from tests.support.shop import Shop
+from tests.support.workers import EVENTS
 
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
 
