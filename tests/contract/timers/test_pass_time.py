@@ -26,6 +26,31 @@ def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock:
     assert [(time - start) / 86_400e9 for time in times] == [30, 30, 60, 70]
 
 
+def test_timer_that_a_second_recovery_fires_is_handled_before_time_moves_on(clock: ManualClock) -> None:
+    start = clock.now
+    handled_at = {}
+
+    def retry_at_once(event: Committed) -> list[Intent]:
+        handled_at[event.data] = clock.now
+        if event.data == "charge":
+            j.schedule("plan", "retry", op_id="2", at=START)
+        return []
+
+    def recover_both() -> None:
+        j.recover("charges", intents=retry_at_once, start="beginning")
+        j.recover("mails", intents=lambda _: [], start="beginning")
+
+    with journal.open(":memory:", clock=clock) as j:
+        j.append("plan", "charge", op_id="1")
+        pass_time(j, clock, DAY, recover_both)
+    assert handled_at == {"charge": start, "retry": start}
+
+
+def test_endless_events_fail_the_test(clock: ManualClock) -> None:
+    with journal.open(":memory:", clock=clock) as j, pytest.raises(AssertionError, match="still appear"):
+        pass_time(j, clock, DAY, lambda: j.append("ann", "ping", op_id=str(j.head())))
+
+
 def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> None:
     handled = []
 
