@@ -6,9 +6,10 @@ import multiprocessing
 import os
 import queue
 import socket
+import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 from functools import partial
 from multiprocessing.process import BaseProcess
@@ -35,14 +36,11 @@ Override = Callable[[ModuleType], contextlib.AbstractContextManager[object]]
 class Kill(NamedTuple):
     """Kills the next worker that causes one of `EVENTS`, before it gets a response.
 
-    With a `description`, only such events count, and those with a description in `spared` never do. The first `skip`
-    of the counted ones are ignored.
+    The first `skip` such events are ignored.
     """
 
     event: str
-    description: str | None = None
     skip: int = 0
-    spared: Collection[str] = ()
 
 
 class SharedClock:
@@ -85,6 +83,7 @@ class Workers(contextlib.ExitStack):
         self._context.set_forkserver_preload(["pytest", __name__, type(self).__module__])
         self.planned: deque[Kill] = deque()
         self._victims: set[BaseProcess] = set()
+        self._victims_lock = threading.Lock()
         self._killed: queue.SimpleQueue[BaseProcess] = queue.SimpleQueue()
 
     def __enter__(self) -> Self:
@@ -108,9 +107,9 @@ class Workers(contextlib.ExitStack):
             self._remove(self.workers[0])
 
     def post(self, path: str, **options: Any) -> None:
-        self.request("POST", path, **options).raise_for_status()
+        self.fetch("POST", path, **options).raise_for_status()
 
-    def request(self, method: str, path: str, **options: Any) -> httpx.Response:
+    def fetch(self, method: str, path: str, **options: Any) -> httpx.Response:
         """Send a request to the service. Resend it if its worker is killed."""
         url = f"http://127.0.0.1:{self._socket.getsockname()[1]}{path}"
         while True:
@@ -157,24 +156,32 @@ class Workers(contextlib.ExitStack):
             self.workers.append(worker)
             reader.recv()
 
-    def _on_event(self, event: str, description: str, port: int) -> None:
+    def _on_event(self, event: str, description: str, port: int) -> bool:
+        """Make the next planned kill if it is due, and return whether it was."""
         self.events[event, description] += 1
         if not self.planned:
-            return
+            return False
         kill = self.planned[0]
-        is_selected = event == kill.event and kill.description in (None, description)
-        if not is_selected or description in kill.spared:
-            return
+        if event != kill.event:
+            return False
         if kill.skip:
             self.planned[0] = kill._replace(skip=kill.skip - 1)
-            return
-        for worker in self.workers.copy():
-            if worker not in self._victims and _uses_port(worker, port):
-                self.planned.popleft()
-                self._victims.add(worker)
-                worker.kill()
-                self._killed.put(worker)
-                return
+            return False
+        is_killed = self._kill_first(lambda worker: _uses_port(worker, port))
+        if is_killed:
+            self.planned.popleft()
+        return is_killed
+
+    def _kill_first(self, is_wanted: Callable[[BaseProcess], bool]) -> bool:
+        """Kill the oldest living worker that is wanted, if there is one, and leave it for `replace_killed`."""
+        with self._victims_lock:
+            for worker in self.workers.copy():
+                if worker not in self._victims and is_wanted(worker):
+                    self._victims.add(worker)
+                    worker.kill()
+                    self._killed.put(worker)
+                    return True
+        return False
 
 
 def _uses_port(worker: BaseProcess, port: int) -> bool:

@@ -1,4 +1,4 @@
-"""A payment provider (localstripe), a mail server (aiosmtpd) and a database."""
+"""A payment provider (localstripe) and a mail server (aiosmtpd)."""
 
 import asyncio
 import contextlib
@@ -6,14 +6,11 @@ import email
 import email.policy
 import threading
 import warnings
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, Literal
 
 from aiohttp import web
 from aiosmtpd.smtp import SMTP
-from sqlalchemy import Engine, text
-
-from journal.contrib import sql
 
 # localstripe uses an old aiohttp API.
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
@@ -27,29 +24,6 @@ Fault = Literal["refuse", "lose-response"] | None
 
 With "lose-response", it acts and then breaks the connection.
 """
-
-
-def create_tables(engine: Engine) -> None:
-    """Create the service's tables."""
-    columns = "id TEXT PRIMARY KEY, customer TEXT, email TEXT, cents INTEGER"
-    columns += ", issued BOOLEAN DEFAULT false, paid_cents INTEGER DEFAULT 0"
-    with engine.begin() as db:
-        db.execute(text(f"CREATE TABLE IF NOT EXISTS invoices ({columns})"))
-        sql.install(db)
-
-
-def add_invoices(engine: Engine, invoices: Iterable[tuple[str, str]]) -> None:
-    """Insert a 12-euro invoice for each ID and customer, unless it exists."""
-    insert = (
-        "INSERT INTO invoices (id, customer, email, cents)"
-        " VALUES (:id, :customer, :email, 1200)"
-    )
-    rows = [
-        {"id": id_, "customer": f"cus_{name}", "email": f"{name}@example.org"}
-        for id_, name in invoices
-    ]
-    with engine.begin() as db:
-        db.execute(text(f"{insert} ON CONFLICT (id) DO NOTHING"), rows)
 
 
 class Providers:
@@ -66,7 +40,7 @@ class Providers:
         mail_fault: How messages fail.
     """
 
-    def __init__(self, on_event: Callable[[str, str, int], None]) -> None:
+    def __init__(self, on_event: Callable[[str, str, int], object]) -> None:
         self.on_event = on_event
         self.mails: list[str] = []
         self.charge_fault: Fault = None
@@ -74,16 +48,16 @@ class Providers:
         self.mail_fault: Fault = None
         self._loop: asyncio.AbstractEventLoop
 
+    def records(self, kind: str) -> list[Any]:
+        """Return localstripe's objects of one kind, such as "charge"."""
+        items = list(resources.store.values())
+        return [item for item in items if item.object == kind]
+
     def charges(self, *, paid: bool = True) -> list[str]:
         """Return the invoice IDs of the successful or the declined charges."""
-        charges = [
-            item
-            for item in list(resources.store.values())
-            if item.object == "charge"
-        ]
         return [
             charge.metadata["invoice"]
-            for charge in charges
+            for charge in self.records("charge")
             if charge.paid == paid
         ]
 

@@ -36,7 +36,7 @@ class Providers:
         mails: The order ID and subject of each accepted message.
     """
 
-    def __init__(self, on_event: Callable[[str, str, int], None]) -> None:
+    def __init__(self, on_event: Callable[[str, str, int], object]) -> None:
         self.on_event = on_event
         self.mails: list[tuple[str, str]] = []
 

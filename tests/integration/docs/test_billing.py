@@ -1,194 +1,350 @@
-"""The billing example, judged by the records of localstripe, aiosmtpd and its own database."""
+"""The billing example, judged by the records of localstripe and aiosmtpd."""
 
+import contextlib
+import hmac
 import itertools
+import json
 import os
-import random
 import re
-import shlex
+import shutil
 import subprocess
 import sys
+import time
+import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import httpx
 import pytest
+import stripe
+from starlette.testclient import TestClient
 
-from docs.examples.billing import providers as fakes
-from journal import Uncertain
-from journal.admin import Admin
+import journal
+from docs.examples.billing import audit, charges, domain, mails, server
+from docs.examples.billing.providers import WEBHOOK_SECRET, Providers
+from journal import Journal
+from journal.testing import ManualClock, pass_time
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
-from tests.support.billing import BERLIN, Billing
-from tests.support.examples import uncertain_arguments
-from tests.support.postgres import Cluster, free_port
-from tests.support.workers import EVENTS, Kill
+from tests.support.postgres import free_port
+from tests.support.threads import wait_until
+from tests.support.workers import EVENTS, Kill, SharedClock, Workers
 
-EXAMPLE = ROOT / "docs" / "examples" / "billing"
-INVOICES, KILLS = (300, 20) if os.environ.get("JOURNAL_TEST_FULL_SIZE") else (39, 4)
+CUSTOMERS, KILLS = (150, 21) if os.environ.get("JOURNAL_TEST_FULL_SIZE") else (12, 3)
+
+
+def as_datetime(nanoseconds: int) -> datetime:
+    return datetime.fromtimestamp(nanoseconds / 1e9, UTC)
+
+
+def signup(now: int) -> dict[str, str]:
+    return {"email": "ann@example.org", "start": as_datetime(now).isoformat()}
+
+
+def new_key() -> dict[str, str]:
+    return {"Idempotency-Key": str(uuid.uuid4())}
+
+
+def change_card(providers: Providers, name: str, card: str) -> dict[str, Any]:
+    """Change a customer's card at Stripe, and return the webhook's request."""
+    [customer] = [each for each in providers.records("customer") if each.id == f"cus_{name}"]
+    customer.default_source = f"card_{name}_{card}"
+    data = {"object": {"object": "customer", "id": customer.id, "default_source": customer.default_source}}
+    body = json.dumps({"object": "event", "id": f"evt_{uuid.uuid4()}", "type": "customer.updated", "data": data})
+    now = int(time.time())
+    signature = hmac.new(WEBHOOK_SECRET.encode(), f"{now}.{body}".encode(), "sha256").hexdigest()
+    return {"content": body, "headers": {"Stripe-Signature": f"t={now},v1={signature}"}}
+
+
+class Billing:
+    """The service in this process, with one customer. It only charges and sends mail during `wait`.
+
+    Attributes:
+        attempt_days: The day of each request for a charge, counted from the start.
+        during_next_charge: Functions to call once Stripe has a request, and before it answers.
+    """
+
+    def __init__(self, j: Journal, clock: ManualClock) -> None:
+        self.journal = j
+        self.clock = clock
+        self.providers = Providers(self._on_event)
+        self.client = TestClient(server.api)
+        self.attempt_days: list[int] = []
+        self.during_next_charge: list[Callable[[], object]] = []
+        self._start = as_datetime(clock())
+
+    def post(self, action: str, **body: object) -> int:
+        return int(self.client.post(f"/customers/cus_ann/{action}", json=body, headers=new_key()).status_code)
+
+    def subscribe(self, card: str) -> None:
+        change_card(self.providers, "ann", card)
+        assert self.post("subscribe", **signup(self.clock())) == 204
+
+    def change_card(self, card: str) -> None:
+        self.client.post("/stripe", **change_card(self.providers, "ann", card)).raise_for_status()
+
+    def wait(self, **duration: float) -> None:
+        pass_time(self.journal, self.clock, timedelta(**duration), each=self._recover)
+
+    def _recover(self) -> None:
+        self.journal.recover("charges", intents=partial(charges.intents, self.journal), start="beginning")
+        self.journal.recover("mails", intents=partial(mails.intents, self.journal), start="beginning")
+
+    def _on_event(self, event: str, _description: str, _port: int) -> None:
+        if event == "charge-received":
+            self.attempt_days.append((as_datetime(self.clock()) - self._start).days)
+            while self.during_next_charge:
+                self.during_next_charge.pop()()
 
 
 @pytest.fixture
-def billing(tmp_path: Path) -> Iterator[Billing]:
-    with Billing(tmp_path / "journal", f"sqlite:///{tmp_path}/billing.sqlite", workers=1) as billing:
-        yield billing
+def billing(new_journal_location: Callable[[], str]) -> Iterator[Billing]:
+    clock = ManualClock()
+    events = domain.Event | audit.AuditDue
+    with journal.open(new_journal_location(), state=domain.subscriptions, events=events, clock=clock) as j:
+        server.api.state.journal = j
+        billing = Billing(j, clock)
+        with (
+            billing.providers.running() as environment,
+            mock.patch.dict(os.environ, environment),
+            mock.patch.dict(vars(stripe)),  # The SDK's settings are global.
+        ):
+            charges.configure_stripe()
+            billing.providers.add_customer("ann", "good")
+            yield billing
 
 
-def test_service_has_at_most_129_lines() -> None:
-    assert sum(map(bool, (EXAMPLE / "billing.py").read_text().splitlines())) <= 129
+def test_subscription_renews_until_it_is_cancelled(billing: Billing) -> None:
+    billing.subscribe("good")
+    billing.wait(days=340)
+    billing.post("cancel")
+    billing.wait(days=100)
+
+    invoices = [f"cus_ann/{number}" for number in range(1, 13)]
+    receipts = [f"Invoice {invoice} is paid" for invoice in invoices]
+    assert billing.attempt_days == list(range(0, 340, 30))
+    assert billing.providers.charges() == invoices
+    assert billing.providers.mails == [*receipts, "Subscription cus_ann ended: cancelled"]
 
 
-def test_repeated_webhook_cuts_one_wait_short(billing: Billing) -> None:
-    billing.add_customer("ben", "declined")
-    billing.add_invoices([("1", "ben")])
-    billing.start_night()
+def test_fourth_decline_ends_the_subscription(billing: Billing) -> None:
+    billing.subscribe("declined")
+    billing.wait(days=100)
 
-    tries = []
+    notices = [f"Attempt {attempt} for cus_ann/1 was declined" for attempt in (1, 2, 3, 4)]
+    assert billing.attempt_days == [0, 1, 4, 11]
+    assert billing.providers.mails == [*notices, "Subscription cus_ann ended: unpaid"]
+
+
+def test_card_changed_during_dunning_is_charged_at_once_and_renews_on_time(billing: Billing) -> None:
+    billing.subscribe("declined")
+    billing.wait(days=2)
+    billing.change_card("good")
+    billing.wait(days=60)
+
+    assert billing.attempt_days == [0, 1, 2, 30, 60]
+    assert billing.providers.charges() == ["cus_ann/1", "cus_ann/2", "cus_ann/3"]
+
+
+@pytest.mark.parametrize("card, days", [("good", [0, 30]), ("declined", [0, 0, 3, 10])])
+def test_card_changed_during_a_charge_waits_for_its_outcome(billing: Billing, card: str, days: list[int]) -> None:
+    billing.subscribe(card)
+    billing.during_next_charge.append(lambda: billing.change_card(card))
+    billing.wait(days=40)
+
+    assert billing.attempt_days == days
+
+
+def test_webhooks_for_the_same_card_cut_only_one_wait_short(billing: Billing) -> None:
+    billing.subscribe("declined")
+    billing.wait(hours=1)
     for _ in range(3):
-        billing.wait_until_idle()
-        tries.append(len(billing.providers.charges(paid=False)))
-        billing.send_webhook("ben", "evt_1")
-    for hours in (71, 2, 167, 2):
-        billing.advance(timedelta(hours=hours))
-        billing.wait_until_idle()
-        tries.append(len(billing.providers.charges(paid=False)))
+        billing.change_card("declined")
+        billing.wait(days=1)
+    billing.wait(days=40)
 
-    assert tries == [1, 2, 2, 2, 3, 3, 4]
-    assert billing.payments() == {"1": 0}
+    assert billing.attempt_days == [0, 0, 3, 10]
+
+
+@pytest.mark.parametrize("card, days", [("good", [0, 395]), ("declined", [0, 365, 366, 369, 376])])
+@pytest.mark.parametrize("moment", ["during the charge", "after the charge"])
+def test_prepaid_year_postpones_the_next_charge(billing: Billing, moment: str, card: str, days: list[int]) -> None:
+    billing.subscribe(card)
+    if moment == "during the charge":
+        billing.during_next_charge.append(lambda: billing.post("prepay", days=365))
+    else:
+        billing.wait(hours=1)
+        billing.post("prepay", days=365)
+    billing.wait(days=400)
+
+    assert billing.attempt_days == days
+
+
+@pytest.mark.parametrize("card, days_away, days", [("declined", 100, [0, 100, 130]), ("good", 10, [0, 30])])
+def test_returning_customer_pays_neither_for_the_gap_nor_twice(
+    billing: Billing, card: str, days_away: int, days: list[int]
+) -> None:
+    billing.subscribe(card)
+    billing.wait(hours=1)
+    billing.post("cancel")
+    billing.wait(days=days_away)
+    billing.subscribe("good")
+    billing.wait(days=40)
+
+    assert billing.attempt_days == days
+
+
+def test_customer_who_leaves_while_stripe_is_down_is_not_charged(billing: Billing) -> None:
+    billing.providers.charge_fault = "refuse"
+    billing.subscribe("good")
+    billing.wait(hours=1)
+    billing.post("cancel")
+    billing.providers.charge_fault = None
+    billing.wait(days=40)
+
+    assert billing.providers.charges() == []
+    assert billing.providers.mails == ["Subscription cus_ann ended: cancelled"]
+    assert list(billing.journal.read())[-1].data == domain.Voided(invoice=1)
 
 
 def test_failing_providers_cause_no_duplicate(billing: Billing) -> None:
     providers = billing.providers
-    billing.add_customer("ann", "good")
-    billing.add_invoices([("1", "ann")])
     providers.charge_fault, providers.lookup_fault, providers.mail_fault = "lose-response", "refuse", "refuse"
-    billing.start_night()
-    billing.advance(timedelta(minutes=5))
-    billing.wait_until_idle()
-    assert (providers.charges(), billing.payments()) == (["1"], {"1": 0})
-
+    billing.subscribe("good")
+    billing.wait(minutes=5)
     providers.lookup_fault = None
-    billing.advance(timedelta(minutes=5))
-    billing.wait_until_idle()
-    assert (billing.payments(), providers.mails) == ({"1": 1}, [])
+    billing.wait(minutes=5)
+    assert providers.mails == []
 
     providers.mail_fault = "lose-response"
-    billing.advance(timedelta(minutes=5))
-    billing.wait_until_idle()
-    receipt, summary = providers.mails
-    assert (receipt, summary[10:]) == ("Invoice 1 is paid", ": 1 of 1 invoices were paid at once")
-    assert providers.charges() == ["1"]
-    assert {job.status for job in billing.app.jobs()} == {"completed"}
+    billing.wait(minutes=5)
+
+    assert providers.charges() == ["cus_ann/1"]
+    assert providers.mails == ["Invoice cus_ann/1 is paid"]
 
 
-def test_audit_finds_one_planted_case_of_each_kind(billing: Billing) -> None:
-    for name in ("ann", "ben"):
-        billing.add_customer(name, "good")
-    billing.add_invoices([("good", "ann"), ("dropped", "ann"), ("doubled", "ann")])
-    billing.start_night()
-    billing.wait_until_idle()
-    billing.add_invoices([("unanswered", "ben")])
-    billing.providers.charge_fault, billing.providers.lookup_fault = "lose-response", "refuse"
-    billing.start_night()
-    billing.wait_until_idle()
-    billing.providers.charge_fault = None
-    (unanswered,) = billing.app.journal.effects(phase="intent")
-    Admin(billing.app.journal).resolve(unanswered.key, Uncertain(), actor="ann", reason="no answer")
-    billing.wait_until_idle()
-    billing.providers.lookup_fault = None
+def test_invalid_requests_store_nothing(billing: Billing) -> None:
+    forged = change_card(billing.providers, "ann", "good") | {"headers": {"Stripe-Signature": "t=1,v1=0"}}
 
-    store = vars(fakes)["resources"].store  # Importing localstripe directly would warn.
-    charges = {item.metadata["invoice"]: item for item in list(store.values()) if item.object == "charge"}
-    del store[f"charge:{charges['dropped'].id}"]
-    billing.charge_by_hand("ann", charges["doubled"].metadata["key"])
-    billing.charge_by_hand("ann", "from-another-system")
+    assert billing.client.post("/stripe", **forged).status_code == 400
+    assert billing.post("subscribe", **signup(0)) == 409
+    assert billing.post("prepay", days=365) == 409
+    assert list(billing.journal.read()) == []
 
-    assert sorted((finding["kind"], finding.get("id")) for finding in billing.audit()) == [
-        ("duplicated", "doubled"),
-        ("found", "unanswered"),
-        ("missing", "dropped"),
-        ("unknown", None),
+
+def test_nightly_audit_reports_charges_that_only_one_side_has(billing: Billing) -> None:
+    audit.schedule_audit(billing.journal)
+    billing.subscribe("good")
+    billing.wait(days=2)
+    [dropped] = billing.providers.records("charge")
+    dropped.status = "failed"
+    by_hand = stripe.Charge.create(customer="cus_ann", amount=1200, currency="eur", metadata={"invoice": "?"})
+    billing.wait(days=1)
+
+    assert billing.providers.mails == ["Invoice cus_ann/1 is paid", "The journal and Stripe differ"]
+    assert audit.find_differences(billing.journal) == [
+        f"{dropped.id} is missing at Stripe",
+        f"{by_hand.id} is missing in the journal",
     ]
 
 
-def test_invoices_survive_kills(new_cluster: Callable[..., Cluster]) -> None:
-    rng, url = random.Random(27), new_cluster().url
-    # Each customer has three invoices. A "late" customer gets a good card after the first try.
-    kinds = itertools.cycle(["declined", "late", *["good"] * 8])
-    customers = {f"c{number}": next(kinds) for number in range(INVOICES // 3)}
-    invoices = dict(zip(map(str, range(INVOICES)), itertools.cycle(customers)))
+def test_audit_ignores_a_charge_that_waits_for_its_lookup(billing: Billing) -> None:
+    billing.providers.charge_fault, billing.providers.lookup_fault = "lose-response", "refuse"
+    billing.subscribe("good")
+    billing.wait(minutes=5)
+    billing.providers.lookup_fault = None
 
-    with Billing(url, url.replace("postgresql:", "postgresql+psycopg:")) as billing:
-        for name, kind in customers.items():
-            billing.add_customer(name, "good" if kind == "good" else "declined")
-        billing.add_invoices(invoices.items())
-        # After a kill during a declined charge, the lookup would have nothing to find.
-        declined = {id_ for id_, name in invoices.items() if customers[name] != "good"}
-        for event in itertools.islice(itertools.cycle(EVENTS), KILLS - 1):
-            billing.planned.append(Kill(event, skip=rng.randrange(INVOICES // KILLS // 2), spared=declined))
-        billing.planned.append(Kill("mail-started", "finance@example.org"))
+    assert billing.providers.charges() == ["cus_ann/1"]
+    assert audit.find_differences(billing.journal) == []
 
-        billing.start_night()
-        night = datetime.fromtimestamp(billing.clock() / 1e9, BERLIN)
-        for _ in range(3):  # Interrupted charges wait for their grace period.
-            billing.advance(timedelta(minutes=2))
-        billing.wait_until_idle()
-        for name in (name for name, kind in customers.items() if kind == "late"):
-            billing.change_card(name, "good")
-            billing.send_webhook(name, f"evt_{name}")
-            billing.send_webhook(name, f"evt_{name}")
-        billing.wait_until_idle()
-        paid_before_any_timeout = billing.payments()
-        billing.finish()
 
-        by_kind = {
-            kind: [id_ for id_, name in invoices.items() if customers[name] == kind] for kind in customers.values()
-        }
-        payable = by_kind["good"] + by_kind["late"]
-        summary = f"{night:%F}: {len(by_kind['good'])} of {INVOICES} invoices were paid at once"
-        expected = {summary, *(f"Invoice {id_} is paid" for id_ in payable)}
-        expected |= {f"Try 1 for invoice {id_} was declined" for id_ in by_kind["late"]}
-        expected |= {f"Try {n} for invoice {id_} was declined" for id_ in by_kind["declined"] for n in (1, 2, 3, 4)}
-        charges, mails, j = billing.providers.charges(), billing.providers.mails, billing.app.journal
-        mails = [subject for subject in mails if not subject.endswith(" 0 of 0 invoices were paid at once")]
-        missing = expected - set(mails)
-        uncertain = {mail["subject"] for mail in uncertain_arguments(j)}
-        found = sum(record.via == "reconcile" for record in j.effects(phase="accepted"))
-        print(
-            f"{billing.kills} kills, {len(charges)} charges ({found} found by lookup), "
-            f"{len(mails)} of {len(expected)} mails, {len(uncertain)} uncertain"
-        )
+class Servers(Workers):
+    """The service in two processes."""
 
-        assert billing.kills == KILLS
-        assert Counter(charges) == Counter(payable)
-        assert paid_before_any_timeout == billing.payments() == {id_: int(id_ in payable) for id_ in invoices}
-        assert sorted(mails) == sorted(expected - missing)
-        assert {summary} < missing < uncertain <= expected
-        assert found > 0
-        assert {job.status for job in billing.app.jobs()} == {"completed"}
-        assert billing.audit() == []
+    def __init__(self, j: Journal, location: str) -> None:
+        super().__init__("docs.examples.billing.server", location, 2, SharedClock(time.time_ns(), is_running=True))
+        self.providers = Providers(self._on_event)
+        self._journal = j
+
+    def wait(self, *, days: int) -> None:
+        wait_until(self._is_idle)
+        self.clock.advance(timedelta(days=days))
+        wait_until(self._is_idle)
+
+    def _is_idle(self) -> bool:
+        self.replace_killed()
+        head = self._journal.head()
+        with contextlib.suppress(TimeoutError):
+            self._journal.wait_for_cursor("charges", head, timeout=0.1)
+            self._journal.wait_for_cursor("mails", head, timeout=0.1)
+            is_any_due = self._journal.timers()[0].at <= as_datetime(self.clock())
+            return not is_any_due and head == self._journal.head()
+        return False
+
+
+def test_renewals_and_dunning_survive_kills(new_journal_location: Callable[[], str]) -> None:
+    names = [f"c{number}" for number in range(CUSTOMERS)]
+    unpaid, late = names[0::6], names[1::6]  # A late customer gets a good card after the first decline.
+    location = new_journal_location()
+
+    with journal.open(location) as j, Servers(j, location) as servers:
+        providers = servers.providers
+        for name in names:
+            providers.add_customer(name, "declined" if name in unpaid + late else "good")
+            servers.post(
+                f"/customers/cus_{name}/subscribe", json=signup(servers.clock() + 3600 * 10**9), headers=new_key()
+            )
+        servers.planned.extend(Kill(event, skip=2) for event in itertools.islice(itertools.cycle(EVENTS), KILLS))
+        servers.wait(days=1)
+        for name in late:
+            webhook = change_card(providers, name, "good")
+            for _ in range(2):
+                servers.post("/stripe", **webhook)
+                servers.wait(days=0)
+        for _ in range(5):  # A jump of over a week would hold the timers.
+            servers.wait(days=6)
+        uncertain = list(j.effects(phase="uncertain"))
+
+    invoices = [f"cus_{name}/{number}" for name in names if name not in unpaid for number in (1, 2)]
+    expected = [f"Invoice {invoice} is paid" for invoice in invoices]
+    expected += [f"Attempt 1 for cus_{name}/1 was declined" for name in late]
+    expected += [f"Attempt {attempt} for cus_{name}/1 was declined" for name in unpaid for attempt in (1, 2, 3, 4)]
+    expected += [f"Subscription cus_{name} ended: unpaid" for name in unpaid]
+    print(f"{len(invoices)} charges, {len(providers.mails)} of {len(expected)} mails, {len(uncertain)} uncertain")
+    assert servers.kills == KILLS
+    assert Counter(providers.charges()) == Counter(invoices)
+    assert Counter(providers.mails) <= Counter(expected)
+    # A mail may be missing, but only if the journal lists it as uncertain.
+    missing = Counter(re.findall(r"cus_\w+", " ".join(set(expected) - set(providers.mails))))
+    assert missing < Counter(record.key[0] for record in uncertain)
 
 
 def test_one_command_starts_the_service(tmp_path: Path) -> None:
-    command = [sys.executable, str(EXAMPLE / "run.py"), str(free_port())]
-    environment = {name: value for name, value in os.environ.items() if name not in ("DATABASE_URL", "JOURNAL_URL")}
+    shutil.copytree(ROOT / "docs/examples/billing", tmp_path / "billing")
+    port = free_port()
+    command = [sys.executable, "-m", "billing.run", str(port)]
     with subprocess.Popen(
-        command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
         try:
             assert process.stdout is not None
             lines = checked_lines(process.stdout)
-            export = next(found[1] for line in lines if (found := re.match(r"export (.*)", line)))
-            exported = dict(pair.split("=", 1) for pair in shlex.split(export))
-            url = exported["STRIPE_URL"]
-            assert any("2 of 3 invoices were paid at once" in line for line in lines)
-            update = {"default_source": "card_ben_good"}
-            httpx.post(f"{url}/v1/customers/cus_ben", data=update, auth=("sk_test_billing", "")).raise_for_status()
-            assert any("mail-stored Invoice 3 is paid" in line for line in lines)
-            audit = [sys.executable, "-m", "journal", "audit", "providers", "audit:app", "--since", "25h"]
-            environment |= exported | {"PYTHONPATH": os.pathsep.join([str(EXAMPLE), environment["PYTHONPATH"]])}
-            assert subprocess.check_output(audit, cwd=tmp_path, env=environment) == b"no differences found\n"
+            stripe_url = next(line for line in lines if line.startswith("export")).strip().partition("=")[2]
+            assert any("startup complete" in line for line in lines)
+            with httpx.Client(transport=httpx.HTTPTransport(retries=5), timeout=60) as client:
+                url = f"http://127.0.0.1:{port}/customers/cus_ben/subscribe"
+                client.post(url, json=signup(time.time_ns()), headers=new_key()).raise_for_status()
+                assert any("mail-stored Attempt 1 for cus_ben/1 was declined" in line for line in lines)
+                url = f"{stripe_url}/v1/customers/cus_ben"
+                client.post(
+                    url, data={"default_source": "card_ben_good"}, auth=("sk_test_billing", "")
+                ).raise_for_status()
+                assert any("mail-stored Invoice cus_ben/1 is paid" in line for line in lines)
         finally:
             process.terminate()
             shutdown, _ = process.communicate()

@@ -1,4 +1,4 @@
-"""An operator handles an outage of the billing example's payment provider, in Chromium.
+"""An operator handles an outage of a billing service's payment provider, in Chromium.
 
 Set `JOURNAL_TEST_FULL_SIZE=1` for 200 invoices instead of 20.
 """
@@ -16,7 +16,7 @@ from playwright.sync_api import Page, expect
 
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
-from tests.support.billing import Billing
+from tests.support.invoice_jobs.harness import Billing
 
 pytestmark = pytest.mark.needs("chromium")
 

@@ -1,0 +1,1 @@
+"""A subscription service with renewals and dunning."""
