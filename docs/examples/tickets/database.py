@@ -31,6 +31,9 @@ class Sale(Base):
     __tablename__ = "sales"
 
     booking: Mapped[str] = mapped_column(primary_key=True)
-    seats: Mapped[int]
-    status: Mapped[str]
+    seat: Mapped[str]
+    status: Mapped[str]  # the type of the booking's latest event
+    cents: Mapped[int | None]
+    charge: Mapped[str | None]
+    refund: Mapped[str | None]
     booked_at: Mapped[datetime | None] = mapped_column(DateTime(timezone=True))

@@ -1,54 +1,110 @@
-"""The events of a booking, its state, and the commands that change it."""
+"""The events of a seat, its state, and the commands that change it.
 
+Each seat has one stream, which holds all of its bookings, one after another.
+"""
+
+from datetime import timedelta
 from typing import Literal
 
 from pydantic import BaseModel
 
 from journal import Reducer, Refused, Transaction
 
-CENTS_PER_SEAT = 1500
+PRICE_CENTS = 1500
+HOLD_TIME = timedelta(minutes=15)
 
 
-class Booked(BaseModel, frozen=True):
-    type: Literal["booked"] = "booked"  # The tag is stored, so never change it.
-    seats: int
+class BookingEvent(BaseModel, frozen=True):
+    booking: str
+
+
+class Held(BookingEvent, frozen=True):
+    type: Literal["held"] = "held"  # The tag is stored, so never change it.
+
+
+class Expired(BookingEvent, frozen=True):
+    type: Literal["expired"] = "expired"
+
+
+class CheckedOut(BookingEvent, frozen=True):
+    type: Literal["checked_out"] = "checked_out"
+    customer: str  # Stripe's ID for the customer
     cents: int
-    card: str  # the provider's token, not the card's number
 
 
-class Paid(BaseModel, frozen=True):
+class Paid(BookingEvent, frozen=True):
     type: Literal["paid"] = "paid"
-    receipt: str
+    charge: str
 
 
-class Declined(BaseModel, frozen=True):
+class Declined(BookingEvent, frozen=True):
     type: Literal["declined"] = "declined"
 
 
-Event = Booked | Paid | Declined
+class Cancelled(BookingEvent, frozen=True):
+    type: Literal["cancelled"] = "cancelled"
 
 
-def next_status(_status: str, event: Event) -> str:
-    return event.type
+class Refunded(BookingEvent, frozen=True):
+    type: Literal["refunded"] = "refunded"
+    refund: str
 
 
-bookings = Reducer(
-    initial=lambda: "new",
-    apply=next_status,
-    type=str,
-    prefix="booking-",
-    events=Event,
+Event = Held | Expired | CheckedOut | Paid | Declined | Cancelled | Refunded
+
+
+class Seat(BaseModel, frozen=True):
+    status: Literal["free", "held", "charging", "sold", "refunding"] = "free"
+    booking: str | None = None
+
+
+def apply(seat: Seat, event: Event) -> Seat:
+    """Return the seat's next state, or refuse an event that isn't allowed."""
+    if seat.booking not in (None, event.booking):
+        raise Refused("another booking has this seat")
+
+    match seat.status, event:
+        case "free", Held():
+            return Seat(status="held", booking=event.booking)
+        case "held", Expired():
+            return Seat(status="free")
+        case "held", CheckedOut():
+            return Seat(status="charging", booking=event.booking)
+        case "charging", Paid():
+            return Seat(status="sold", booking=event.booking)
+        case "charging", Declined():
+            return Seat(status="free")
+        case "sold", Cancelled():
+            return Seat(status="refunding", booking=event.booking)
+        case "refunding", Refunded():
+            return Seat(status="free")
+        case "free", _:
+            raise Refused("this booking doesn't have the seat")
+        case _:
+            raise Refused(f"not possible while the seat is {seat.status}")
+
+
+seats = Reducer(
+    initial=Seat, apply=apply, type=Seat, prefix="seat-", events=Event
 )
 
 
-def book(tx: Transaction, booking: str, seats: int, card: str) -> None:
-    if tx.load(booking) != "new":
-        raise Refused("this booking exists")
-    tx.append(
-        booking, Booked(seats=seats, cents=seats * CENTS_PER_SEAT, card=card)
-    )
+def hold(tx: Transaction, seat: str, booking: str) -> None:
+    tx.append(seat, Held(booking=booking))
+    tx.schedule(seat, Expired(booking=booking), name="expiry", after=HOLD_TIME)
 
 
-def settle(tx: Transaction, booking: str, outcome: Paid | Declined) -> None:
-    if tx.load(booking) == "booked":
-        tx.append(booking, outcome)
+def check_out(tx: Transaction, seat: str, booking: str, customer: str) -> None:
+    event = CheckedOut(booking=booking, customer=customer, cents=PRICE_CENTS)
+    tx.append(seat, event)  # The reducer refuses this if the hold has expired.
+    tx.cancel_timers(seat, "expiry")
+
+
+def cancel(tx: Transaction, seat: str, booking: str) -> None:
+    tx.append(seat, Cancelled(booking=booking))
+
+
+def record(
+    tx: Transaction, seat: str, outcome: Paid | Declined | Refunded
+) -> None:
+    tx.append(seat, outcome)

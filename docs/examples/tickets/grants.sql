@@ -3,15 +3,15 @@
 CALL journal.grant_access('tickets', 'writer');
 GRANT SELECT, INSERT, UPDATE, DELETE ON sales TO tickets;
 
-CREATE TABLE IF NOT EXISTS journal_read_models (
+CREATE TABLE IF NOT EXISTS journal_projections (
     name TEXT PRIMARY KEY,
     journal TEXT NOT NULL,
     version BIGINT NOT NULL,
     position BIGINT NOT NULL,
-    scanned BIGINT NOT NULL,
-    unfinished INTEGER NOT NULL
+    unfinished INTEGER NOT NULL,
+    reset_digest TEXT
 );
-GRANT SELECT, INSERT, UPDATE ON journal_read_models TO tickets;
+GRANT SELECT, INSERT, UPDATE ON journal_projections TO tickets;
 
 -- Only if you use sql.once:
 CREATE TABLE IF NOT EXISTS journal_once (

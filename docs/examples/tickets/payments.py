@@ -1,23 +1,73 @@
-"""A fake payment provider. Replace this module with calls to your own."""
+"""The requests to Stripe, and the lookups that find them after a crash.
+
+Each request carries its effect's idempotency key as metadata. The lookups list
+Stripe's records, because its search API can miss a recent one.
+"""
 
 import asyncio
+import os
 
-from journal.testing import FakeProvider
+import stripe
 
-provider = FakeProvider("payments.sqlite", proves_absence=True)
+from journal import NotPerformed, current_attempt
 
-
-class CardDeclinedError(Exception):
-    pass
-
-
-async def create_charge(reference: str, card: str, cents: int) -> str:
-    """Charge a card, and return the receipt. A second call charges again."""
-    if card == "declined":
-        raise CardDeclinedError(f"cannot charge {cents} cents")
-    return await asyncio.to_thread(provider.deliver, reference)
+# The card was declined, or Stripe doesn't know the customer.
+CANNOT_PAY = (stripe.CardError, stripe.InvalidRequestError)
+# Stripe did nothing, and the same request may work later.
+TRY_AGAIN = (stripe.AuthenticationError, stripe.RateLimitError)
 
 
-async def find_charge(reference: str) -> str | None:
-    """Return a charge's receipt. Raise `NotPerformed` if there is no charge."""
-    return await asyncio.to_thread(provider.find, reference)
+def configure() -> None:
+    """Set up Stripe's SDK. The defaults are for localstripe."""
+    stripe.api_base = os.environ.get("STRIPE_URL", "http://localhost:8420")
+    stripe.api_key = os.environ.get("STRIPE_KEY", "sk_test_tickets")
+    stripe.max_network_retries = 0  # The journal decides when a retry is safe.
+
+
+async def create_charge(customer: str, cents: int) -> str:
+    async with deadline():
+        charge = await stripe.Charge.create_async(
+            customer=customer,
+            amount=cents,
+            currency="eur",
+            metadata={"key": current_attempt().idempotency_key},
+        )
+    return charge.id
+
+
+async def find_charge(customer: str) -> str:
+    charges = await stripe.Charge.list_async(customer=customer)
+    async for charge in charges.auto_paging_iter():
+        if charge.status != "failed" and is_from_this_effect(charge):
+            return charge.id
+    raise NotPerformed("Stripe has no such charge")
+
+
+async def create_refund(charge: str) -> str:
+    async with deadline():
+        refund = await stripe.Refund.create_async(
+            charge=charge,
+            metadata={"key": current_attempt().idempotency_key},
+        )
+    return refund.id
+
+
+async def find_refund(charge: str) -> str:
+    refunds = await stripe.Refund.list_async(charge=charge)
+    async for refund in refunds.auto_paging_iter():
+        if is_from_this_effect(refund):
+            return refund.id
+    raise NotPerformed("Stripe has no such refund")
+
+
+def is_from_this_effect(record: stripe.Charge | stripe.Refund) -> bool:
+    key: str | None = getattr(record.metadata, "key", None)
+    return key == current_attempt().idempotency_key
+
+
+def deadline() -> asyncio.Timeout:
+    """Keep the promise of `run_timeout`, which is to send nothing after it."""
+    seconds = current_attempt().remaining
+    if seconds is not None and seconds <= 0:
+        raise NotPerformed("too late to send the request")
+    return asyncio.timeout(seconds)

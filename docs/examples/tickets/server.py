@@ -1,78 +1,95 @@
-"""The HTTP API. Each process also runs a worker."""
+"""The HTTP API. A client can safely repeat any of its requests."""
 
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Annotated
 
-from database import RequestSession, Sale, read_model_engine, request_engine
-from domain import book, bookings
+import database
+import payments
+import service
+from domain import cancel, check_out, hold, seats
 from fastapi import FastAPI, HTTPException, Path, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
-from service import app, sales
 
-from journal import IdentityConflictError, Refused
+import journal
+from journal import AsyncJournal, IdentityConflictError, Refused
 from journal.errors import InvalidOperationError, JournalUnavailableError
 
 # A read model never skips an event, so accept only what it can store.
-ID_PATTERN = r"^[A-Za-z0-9_-]{1,50}$"
-BookingId = Annotated[str, Path(pattern=ID_PATTERN)]
+Id = Annotated[str, Path(pattern=r"^[A-Za-z0-9_-]{1,50}$")]
 
 
-class BookingRequest(BaseModel):
-    seats: int = Field(ge=1, le=100)
-    card: str = Field(pattern=ID_PATTERN)
+class Checkout(BaseModel):
+    # A real service would take this from the user's session.
+    customer: str = Field(pattern=r"^cus_[A-Za-z0-9]{1,50}$")
 
 
-class BookingResponse(BaseModel, from_attributes=True):
-    seats: int
+class Booking(BaseModel, from_attributes=True):
     status: str
     booked_at: datetime | None
 
 
 @asynccontextmanager
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
+    payments.configure()
+    location = database.JOURNAL_LOCATION
     try:
-        # Open the journal before the server reports that it is ready.
-        await app.journal_async.head()
-        # The worker also continues the jobs that a crash has interrupted.
-        async with app.lifespan(api):
+        async with (
+            journal.open_async(location, create=False, state=seats) as j,
+            service.running(j),
+        ):
+            api.state.journal = j
             yield
     finally:
-        await app.close_async()
-        await request_engine.dispose()
-        await read_model_engine.dispose()
+        await database.request_engine.dispose()
+        await database.read_model_engine.dispose()
 
 
 api = FastAPI(lifespan=lifespan)
 
 
-@api.put("/bookings/{booking_id}")
-async def put_booking(
-    booking_id: BookingId, request: BookingRequest
-) -> BookingResponse:
-    booking = bookings.stream(booking_id)
-    events = await app.journal_async.execute(
-        book, booking, request.seats, request.card, key=f"book:{booking_id}"
+@api.put("/seats/{seat}/bookings/{booking}")
+async def put_booking(seat: Id, booking: Id) -> Booking:
+    j: AsyncJournal = api.state.journal
+    # The key also keeps a booking's ID from being used for a second seat.
+    await j.execute(hold, seats.stream(seat), booking, key=f"{booking}/hold")
+    return await get_booking(seat, booking)
+
+
+@api.put("/seats/{seat}/bookings/{booking}/checkout", status_code=202)
+async def put_checkout(seat: Id, booking: Id, checkout: Checkout) -> Booking:
+    j: AsyncJournal = api.state.journal
+    await j.execute(
+        check_out,
+        seats.stream(seat),
+        booking,
+        checkout.customer,
+        key=f"{booking}/checkout",
     )
-    await sales.wait_async(events[-1].position, timeout=20)
-    return await read_booking(booking)
+    return await get_booking(seat, booking)
 
 
-@api.get("/bookings/{booking_id}")
-async def get_booking(booking_id: BookingId) -> BookingResponse:
-    # During a rebuild, the row may not be back yet.
-    await sales.wait_async(timeout=20)
-    return await read_booking(bookings.stream(booking_id))
+@api.put("/seats/{seat}/bookings/{booking}/refund", status_code=202)
+async def put_refund(seat: Id, booking: Id) -> Booking:
+    j: AsyncJournal = api.state.journal
+    await j.execute(
+        cancel, seats.stream(seat), booking, key=f"{booking}/cancel"
+    )
+    return await get_booking(seat, booking)
 
 
-async def read_booking(booking: str) -> BookingResponse:
-    async with RequestSession() as db:
-        sale = await db.get(Sale, booking)
-    if sale is None:
+@api.get("/seats/{seat}/bookings/{booking}")
+async def get_booking(seat: Id, booking: Id) -> Booking:
+    j: AsyncJournal = api.state.journal
+    # Let the table catch up, so that clients can read their own writes.
+    await j.wait_for_cursor("sales", await j.head(), timeout=20)
+    async with database.RequestSession() as db:
+        sale = await db.get(database.Sale, booking)
+    if sale is None or sale.seat != seat:
         raise HTTPException(404, "no such booking")
-    return BookingResponse.model_validate(sale)
+    return Booking.model_validate(sale)
 
 
 @api.exception_handler(Refused)

@@ -1,67 +1,89 @@
-"""The background work: a reaction that takes payments, and a read model."""
+"""The background work: a consumer that calls Stripe, and the read model."""
 
-import asyncio
-from datetime import UTC, datetime
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
 
 import payments
-from database import JOURNAL_LOCATION, ReadModelSession, Sale
-from domain import Booked, Declined, Event, Paid, bookings, settle
-from sqlalchemy.ext.asyncio import AsyncSession
-
-from journal import (
-    App,
-    Committed,
-    EffectFailedError,
-    NotPerformed,
-    current_attempt,
+from domain import (
+    Cancelled,
+    CheckedOut,
+    Declined,
+    Event,
+    Paid,
+    Refunded,
+    record,
 )
+from read_model import sales
 
-app = App(JOURNAL_LOCATION, create=False, state=bookings)
-
-
-def same_booking(booking: str) -> str:
-    return booking
+from journal import AsyncJournal, Committed, EffectFailedError, Intent
 
 
-@app.effect(
-    once_per=same_booking, permanent=payments.CardDeclinedError, run_timeout=30
-)
-async def charge(booking: str, card: str, cents: int) -> str:
-    attempt = current_attempt()
-    seconds = attempt.remaining
-    if seconds is not None and seconds <= 0:
-        raise NotPerformed(f"too late to charge for {booking}")
-    async with asyncio.timeout(seconds):
-        return await payments.create_charge(
-            attempt.idempotency_key, card, cents
-        )
+@asynccontextmanager
+async def running(j: AsyncJournal) -> AsyncGenerator[None]:
+    """Do the background work, which includes firing the timers.
+
+    Every process calls this. One of them does the work, and another takes over
+    if that process dies.
+    """
+    consumer = j.consumer(
+        "payments",
+        intents=partial(intents, j),
+        start="beginning",
+        concurrency=16,
+        stop_process=True,
+    )
+    async with consumer, sales.running(j, stop_process=True):
+        yield
 
 
-@charge.reconcile
-async def find_charge() -> str | None:
-    return await payments.find_charge(current_attempt().idempotency_key)
+async def intents(
+    j: AsyncJournal, event: Committed[Event]
+) -> AsyncIterator[Intent]:
+    if isinstance(event.data, CheckedOut):
+        async for intent in take_payment(j, event.stream, event.data):
+            yield intent
+    elif isinstance(event.data, Cancelled):
+        async for intent in give_refund(j, event.stream, event.data.booking):
+            yield intent
 
 
-@app.reaction(Booked, name="take_payment", start="beginning")
-async def take_payment(event: Committed[Booked]) -> None:
-    try:
-        receipt = await charge(event.stream, event.data.card, event.data.cents)
-    except EffectFailedError:
-        await app.journal_async.execute(settle, event.stream, Declined())
-    else:
-        await app.journal_async.execute(
-            settle, event.stream, Paid(receipt=receipt)
-        )
+async def take_payment(
+    j: AsyncJournal, seat: str, checkout: CheckedOut
+) -> AsyncIterator[Intent]:
+    booking = checkout.booking
+
+    async def release_seat(_error: EffectFailedError) -> list[Intent]:
+        declined = Declined(booking=booking)
+        await j.execute(record, seat, declined, key=f"{booking}/declined")
+        return []
+
+    yield Intent(
+        ("charge", booking),
+        run=partial(payments.create_charge, checkout.customer, checkout.cents),
+        reconcile=partial(payments.find_charge, checkout.customer),
+        run_timeout=30,
+        not_performed=payments.TRY_AGAIN,
+        permanent=payments.CANNOT_PAY,
+        on_permanent_failure=release_seat,
+    )
+    charge = await j.result(("charge", booking), returns=str)
+    paid = Paid(booking=booking, charge=charge)
+    await j.execute(record, seat, paid, key=f"{booking}/paid")
 
 
-@app.read_model(ReadModelSession, reset=[Sale], version=2)
-async def sales(db: AsyncSession, event: Committed[Event]) -> None:
-    match event.data:
-        case Booked(seats=seats):
-            sale = Sale(booking=event.stream, seats=seats, status="booked")
-            # `at` is in nanoseconds.
-            sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)
-            db.add(sale)
-        case Paid() | Declined():
-            sale = await db.get_one(Sale, event.stream)
-            sale.status = event.data.type
+async def give_refund(
+    j: AsyncJournal, seat: str, booking: str
+) -> AsyncIterator[Intent]:
+    charge = await j.result(("charge", booking), returns=str)
+    # No failure is permanent here, because we owe the customer this money.
+    yield Intent(
+        ("refund", booking),
+        run=partial(payments.create_refund, charge),
+        reconcile=partial(payments.find_refund, charge),
+        run_timeout=30,
+        not_performed=payments.TRY_AGAIN,
+    )
+    refund = await j.result(("refund", booking), returns=str)
+    refunded = Refunded(booking=booking, refund=refund)
+    await j.execute(record, seat, refunded, key=f"{booking}/refunded")

@@ -1,28 +1,34 @@
-"""Each test has its own journal, tables and payment provider.
+"""Each test has its own journal, clock, tables and payment provider.
 
-The tests do not use DATABASE_URL, even if it is set.
+The tests don't use DATABASE_URL or STRIPE_URL, even if those are set.
 """
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import database
-import httpx
 import payments
 import pytest
+import service
+import stripe
 from alembic import command
 from alembic.config import Config
-from server import api, lifespan
-from service import app, sales, take_payment
+from domain import HOLD_TIME, seats
+from httpx import ASGITransport, AsyncClient
+from server import api
 from sqlalchemy import NullPool
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from journal.testing import FakeProvider
+import journal
+from journal.testing import FakeProvider, ManualClock
 
 pytestmark = pytest.mark.anyio
 
 ALEMBIC = Config(Path(__file__).with_name("alembic.ini"))
-REQUEST = {"seats": 2, "card": "visa"}
+ANN = "/seats/A1/bookings/ann"
+BEN = "/seats/A1/bookings/ben"
+CHECKOUT = {"customer": "cus_1"}
 
 
 @pytest.fixture
@@ -30,78 +36,135 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
 @pytest.fixture(autouse=True)
-def _isolate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(payments, "provider", FakeProvider(proves_absence=True))
-    monkeypatch.setattr(
-        database, "TABLES_URL", f"sqlite+aiosqlite:///{tmp_path}/test.sqlite"
-    )
+def provider(monkeypatch: pytest.MonkeyPatch) -> FakeProvider:
+    fake = FakeProvider(proves_absence=True)
+
+    async def create(*_arguments: object) -> str:
+        return fake.deliver(journal.current_attempt().key)
+
+    async def find(*_arguments: object) -> str | None:
+        return fake.find(journal.current_attempt().key)
+
+    monkeypatch.setattr(payments, "create_charge", create)
+    monkeypatch.setattr(payments, "create_refund", create)
+    monkeypatch.setattr(payments, "find_charge", find)
+    monkeypatch.setattr(payments, "find_refund", find)
+    return fake
+
+
+@pytest.fixture(autouse=True)
+def tables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = f"sqlite+aiosqlite:///{tmp_path}/test.sqlite"
+    monkeypatch.setattr(database, "TABLES_URL", url)
     command.upgrade(ALEMBIC, "head")
     # A pooled connection would outlive the test's event loop.
-    engine = create_async_engine(database.TABLES_URL, poolclass=NullPool)
+    engine = create_async_engine(url, poolclass=NullPool)
     database.RequestSession.configure(bind=engine)
     database.ReadModelSession.configure(bind=engine)
 
 
 @pytest.fixture
-async def client() -> AsyncIterator[httpx.AsyncClient]:
-    with app.override(":memory:", grace=0, replay=True):
-        await sales.rebuild_async()
-        transport = httpx.ASGITransport(api)
-        async with (
-            lifespan(api),
-            httpx.AsyncClient(
-                transport=transport, base_url="http://test"
-            ) as client,
-        ):
-            yield client
+async def client(clock: ManualClock) -> AsyncIterator[AsyncClient]:
+    transport = ASGITransport(api)
+    async with (
+        journal.open_async(":memory:", state=seats, clock=clock) as j,
+        service.running(j),
+        AsyncClient(transport=transport, base_url="http://test") as client,
+    ):
+        api.state.journal = j
+        yield client
 
 
-async def status_after_payment(client: httpx.AsyncClient) -> str:
-    events = [
-        event async for event in app.journal_async.read(stream="booking-7")
-    ]
-    await take_payment.job(events[0]).result_async(timeout=30)
-    response = await client.get("/bookings/7")
+async def final_status(client: AsyncClient, booking: str) -> str:
+    """Wait for the charges and refunds, and return the booking's status."""
+    j: journal.AsyncJournal = api.state.journal
+    await j.wait_for_cursor("payments", await j.head())
+    response = await client.get(booking)
     return str(response.json()["status"])
 
 
-async def test_repeated_request_is_charged_once(
-    client: httpx.AsyncClient,
-) -> None:
-    for _ in range(2):
-        response = await client.put("/bookings/7", json=REQUEST)
-        assert response.json()["seats"] == 2
+async def buy(client: AsyncClient, booking: str) -> str:
+    await client.put(booking)
+    await client.put(f"{booking}/checkout", json=CHECKOUT)
+    return await final_status(client, booking)
 
-    assert await status_after_payment(client) == "paid"
-    assert sum(payments.provider.deliveries().values()) == 1
+
+async def test_repeated_requests_are_charged_once(
+    client: AsyncClient, provider: FakeProvider
+) -> None:
+    assert await buy(client, ANN) == "paid"
+    assert await buy(client, ANN) == "paid"
+
+    assert provider.deliveries() == {("charge", "ann"): 1}
 
 
 async def test_charge_without_a_response_is_looked_up(
-    client: httpx.AsyncClient,
+    client: AsyncClient, provider: FakeProvider
 ) -> None:
-    payments.provider.fail_next(TimeoutError)
+    provider.fail_next(TimeoutError)
 
-    await client.put("/bookings/7", json=REQUEST)
-
-    assert await status_after_payment(client) == "paid"
-    assert sum(payments.provider.deliveries().values()) == 1
+    assert await buy(client, ANN) == "paid"
+    assert provider.deliveries() == {("charge", "ann"): 1}
 
 
-async def test_declined_card_ends_the_booking(
-    client: httpx.AsyncClient,
+async def test_held_seat_is_refused_to_others(client: AsyncClient) -> None:
+    await client.put(ANN)
+
+    hold = await client.put(BEN)
+    checkout = await client.put(f"{BEN}/checkout", json=CHECKOUT)
+
+    assert (hold.status_code, checkout.status_code) == (409, 409)
+
+
+async def test_late_checkout_loses_the_seat(
+    client: AsyncClient, clock: ManualClock, provider: FakeProvider
 ) -> None:
-    await client.put("/bookings/7", json=REQUEST | {"card": "declined"})
+    await client.put(ANN)
+    clock.advance(HOLD_TIME)
 
-    assert await status_after_payment(client) == "declined"
+    assert await buy(client, ANN) == "expired"
+    assert await buy(client, BEN) == "paid"
+    assert provider.deliveries() == {("charge", "ben"): 1}
 
 
-async def test_other_request_with_the_same_id_is_refused(
-    client: httpx.AsyncClient,
+async def test_checkout_cancels_the_expiry(client: AsyncClient) -> None:
+    await buy(client, ANN)
+
+    assert await api.state.journal.timers() == []
+
+
+async def test_declined_card_releases_the_seat(client: AsyncClient) -> None:
+    error = stripe.CardError("declined", None, None)  # type: ignore[no-untyped-call]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(payments, "create_charge", AsyncMock(side_effect=error))
+        assert await buy(client, ANN) == "declined"
+
+    assert await buy(client, BEN) == "paid"
+
+
+async def test_refund_is_paid_once_and_releases_the_seat(
+    client: AsyncClient, provider: FakeProvider
 ) -> None:
-    await client.put("/bookings/7", json=REQUEST)
+    await buy(client, ANN)
 
-    response = await client.put("/bookings/7", json=REQUEST | {"seats": 3})
+    await client.put(f"{ANN}/refund")
+    await client.put(f"{ANN}/refund")
+
+    assert await final_status(client, ANN) == "refunded"
+    assert provider.deliveries()["refund", "ann"] == 1
+    assert await buy(client, BEN) == "paid"
+
+
+async def test_booking_cannot_take_a_second_seat(client: AsyncClient) -> None:
+    await client.put("/seats/A1/bookings/ann")
+
+    response = await client.put("/seats/A2/bookings/ann")
 
     assert response.status_code == 409
 

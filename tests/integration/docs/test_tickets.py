@@ -1,7 +1,8 @@
-"""The tickets example, copied and run as the third tutorial describes. `.ci/run lint` checks its types."""
+"""The tickets example, copied and run as its page describes. `.ci/run lint` checks its types."""
 
 import contextlib
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -18,20 +19,21 @@ import pytest
 
 import journal
 from journal.contrib import sql
-from journal.testing import FakeProvider
+from tests.integration.docs.box_office import HOLD_SECONDS, BoxOffice, Stripe
 from tests.integration.docs.pages import ROOT
 from tests.support import cli
 from tests.support.postgres import Cluster, free_port
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 EXAMPLE = ROOT / "docs/examples/tickets"
+CUSTOMERS = 400 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 60
 UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--port")
 DIE_AFTER_CHARGE = """
 import os, signal
 
-async def create_charge(reference, card, cents, create=create_charge):
-    receipt = await create(reference, card, cents)
-    if card == "fatal":
+async def create_charge(customer, cents, create=create_charge):
+    receipt = await create(customer, cents)
+    if customer == "cus_fatal":
         os.kill(os.getpid(), signal.SIGKILL)
     return receipt
 """
@@ -58,14 +60,17 @@ class Server(contextlib.ExitStack):
         assert not self.has_exited(), self.log.read_text()
         return "Uvicorn running" in self.log.read_text()
 
-    def book(self, booking: str, seats: int = 1, card: str = "visa") -> Any:
-        return self.client.put(f"/bookings/{booking}", json={"seats": seats, "card": card}).raise_for_status().json()
+    def book(self, booking: str, customer: str = "cus_ann") -> Any:
+        """Hold the seat that has the booking's name, and check out."""
+        path = f"/seats/{booking}/bookings/{booking}"
+        assert self.client.put(path).raise_for_status().json()["status"] == "held"
+        return self.client.put(f"{path}/checkout", json={"customer": customer}).raise_for_status().json()
 
     def wait_until_paid(self, *bookings: str) -> None:
         wait_until(lambda: all(self.get(booking)["status"] == "paid" for booking in bookings))
 
     def get(self, booking: str) -> Any:
-        return self.client.get(f"/bookings/{booking}").raise_for_status().json()
+        return self.client.get(f"/seats/{booking}/bookings/{booking}").raise_for_status().json()
 
 
 @pytest.fixture(autouse=True)
@@ -74,6 +79,16 @@ def _copy_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         shutil.copytree(EXAMPLE, tmp_path / "tickets", ignore=shutil.ignore_patterns("*.sqlite", "*.journal"))
     )
     monkeypatch.delenv("DATABASE_URL", raising=False)
+
+
+@pytest.fixture
+def stripe(monkeypatch: pytest.MonkeyPatch) -> Iterator[Stripe]:
+    stripe = Stripe(lambda *_: None)
+    with stripe.running() as environment:
+        monkeypatch.setenv("STRIPE_URL", environment["STRIPE_URL"])
+        stripe.add_customer("ann", "good")
+        stripe.add_customer("fatal", "good")
+        yield stripe
 
 
 @pytest.fixture
@@ -99,17 +114,12 @@ def edit(name: str, old: str, new: str) -> None:
 
 
 def book_32_at_once(*servers: Server) -> list[str]:
-    def book(seats: int) -> str:
-        server = servers[seats % len(servers)]
-        assert server.book(str(seats), seats)["seats"] == seats
-        return str(seats)
+    def book(number: int) -> str:
+        servers[number % len(servers)].book(str(number))
+        return str(number)
 
     with ThreadPoolExecutor(32) as threads:
         return list(threads.map(book, range(1, 33)))
-
-
-def count_charges() -> list[int]:
-    return list(FakeProvider("payments.sqlite").deliveries().values())
 
 
 def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,21 +129,27 @@ def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.Monk
     run_module("pytest", "-q", "-p", "anyio", "-W", "error", "--basetemp", "temporary")
 
 
-def test_one_command_serves_concurrent_bookings_with_complete_json_logs(start: Callable[..., Server]) -> None:
+def test_one_command_serves_concurrent_bookings_with_complete_json_logs(
+    stripe: Stripe, start: Callable[..., Server]
+) -> None:
     assert cli.run("store", "migrate", "--create", "tickets.journal").exit_code == 0
     with start("run.py") as server:
         server.wait_until_paid(*book_32_at_once(server))
+        added = subprocess.check_output([sys.executable, "add_customer.py", "4000000000000341"], text=True)
+        server.book("declined", added.strip())
+        server.book("unknown", "cus_nobody")
+        wait_until(lambda: server.get("declined")["status"] == server.get("unknown")["status"] == "declined")
 
-    assert count_charges() == [1] * 32
+    assert [charge.paid for charge in stripe.records("charge")] == [True] * 32 + [False]
     lines = [json.loads(line) for line in server.log.read_text().splitlines()]
     warnings = [line["message"].split()[0] for line in lines if line["levelname"] != "INFO"]
-    assert warnings == []
+    assert warnings == ["effect_failed"] * 2
     audit = cli.run("audit", "logs", "tickets.journal", str(server.log))
     assert audit.exit_code == 0, audit.output
 
 
 def test_two_processes_without_create_survive_a_kill_and_a_migration(
-    start: Callable[..., Server], new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+    stripe: Stripe, start: Callable[..., Server], new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster()
     service_url = f"postgresql://tickets:secret@127.0.0.1:{cluster.port}/postgres"
@@ -156,7 +172,7 @@ def test_two_processes_without_create_survive_a_kill_and_a_migration(
     ended = datetime.now(UTC)
 
     with contextlib.suppress(httpx.TransportError):  # Either process can run the charge.
-        old[0].book("killed", card="fatal")
+        old[0].book("killed", "cus_fatal")
     wait_until(lambda: any(server.has_exited() for server in old))
     survivor, victim = sorted(old, key=Server.has_exited)
     assert victim.process.returncode == -signal.SIGKILL
@@ -174,11 +190,32 @@ def test_two_processes_without_create_survive_a_kill_and_a_migration(
     new.wait_until_paid(*bookings, "killed", "migrated", "mixed")
     assert new.get("mixed")["booked_at"]
     new.close()
-    assert count_charges() == [1] * 35
+    assert len(stripe.records("charge")) == 35
 
     # With this option, autogenerate sees the journal's schema as well as the default one.
     edit("migrations/env.py", "include_name=include_name", "include_name=include_name, include_schemas=True")
     alembic("check")
+
+
+@pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+def test_sales_match_stripe_after_kills(
+    store: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = request.getfixturevalue("new_cluster")().url if store == "postgres" else ""
+    monkeypatch.setenv("DATABASE_URL", url)
+    monkeypatch.syspath_prepend(Path.cwd())
+    edit("domain.py", "minutes=15", f"seconds={HOLD_SECONDS}")
+    run_module("alembic", "upgrade", "head")
+
+    with BoxOffice(url) as office:
+        office.serve(CUSTOMERS)
+
+        print(office.summary())
+        assert office.kills >= 10
+        office.check_money_matches_stripe()
+        office.check_no_seat_is_sold_twice()
+        office.check_no_late_checkout_wins()
+        office.check_nothing_is_left_to_do()
 
 
 def create_role(url: str) -> None:
@@ -189,24 +226,20 @@ def create_role(url: str) -> None:
 
 
 def check_sql_once_works_without_create(url: str) -> None:
-    with psycopg.connect(url, autocommit=True) as db, contextlib.closing(journal.App(":memory:")) as app:
+    with psycopg.connect(url, autocommit=True) as db, journal.open(":memory:") as j:
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             db.execute("CREATE TABLE forbidden ()")
 
-        @app.effect(once_per=lambda seat: seat, idempotent="forever")
-        def reserve(seat: int) -> int:
-            return sql.once(db, lambda: seat)
-
         sql.install(db)
-        assert reserve(7) == 7
+        assert j.run_effect("reserve", lambda: sql.once(db, lambda: 7), idempotent="forever") == 7
         assert sql.prune(db, datetime.now(UTC)) == 1
 
 
 def write_first_release() -> None:
-    """Remove the column `booked_at` from the copy, and add a card whose charge kills the process."""
+    """Remove the column `booked_at` from the copy, and add a customer whose charge kills the process."""
     edit("database.py", "booked_at:", "# booked_at:")
     edit("server.py", "booked_at:", "# booked_at:")
-    edit("service.py", "sale.booked_at", "# sale.booked_at")
-    edit("service.py", "version=2", "version=1")
+    edit("read_model.py", "sale.booked_at", "# sale.booked_at")
+    edit("read_model.py", "version=2", "version=1")
     with Path("payments.py").open("a") as file:
         file.write(DIE_AFTER_CHARGE)

@@ -11,8 +11,11 @@ def upgrade() -> None:
     op.create_table(
         "sales",
         sa.Column("booking", sa.String, primary_key=True),
-        sa.Column("seats", sa.Integer, nullable=False),
+        sa.Column("seat", sa.String, nullable=False),
         sa.Column("status", sa.String, nullable=False),
+        sa.Column("cents", sa.Integer),
+        sa.Column("charge", sa.String),
+        sa.Column("refund", sa.String),
     )
 
 

@@ -1,0 +1,38 @@
+"""Keeps the table `sales` up to date, with one row for each booking."""
+
+from datetime import UTC, datetime
+
+from database import ReadModelSession, Sale
+from domain import CheckedOut, Event, Held, Paid, Refunded, seats
+from sqlalchemy.ext.asyncio import AsyncSession
+
+from journal import Committed
+from journal.contrib import sql
+
+
+async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
+    data = event.data
+    if isinstance(data, Held):
+        seat = event.stream.removeprefix(seats.prefix)
+        sale = Sale(booking=data.booking, seat=seat)
+        sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)
+        db.add(sale)
+    else:
+        sale = await db.get_one(Sale, data.booking)
+
+    sale.status = data.type
+    if isinstance(data, CheckedOut):
+        sale.cents = data.cents
+    elif isinstance(data, Paid):
+        sale.charge = data.charge
+    elif isinstance(data, Refunded):
+        sale.refund = data.refund
+
+
+sales = sql.ReadModel(
+    "sales",
+    ReadModelSession,
+    update_sale,
+    reset=["DELETE FROM sales"],
+    version=2,
+)
