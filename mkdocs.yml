@@ -97,6 +97,8 @@ nav:
       - guides/testing.md
       - guides/changing-code.md
       - guides/import.md
+      - examples/tickets.md
+      - examples/billing.md
   - Operate:
       - operate/deploy.md
       - operate/go-live.md

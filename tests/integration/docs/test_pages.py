@@ -74,6 +74,15 @@ def test_code_blocks_have_known_languages() -> None:
     assert [str(block) for block in BLOCKS if block.no_run and block.language not in RUNNABLE] == []
 
 
+def test_quoted_code_is_in_its_example() -> None:
+    quotes = [block for block in BLOCKS if block.no_run.startswith("quoted from ")]
+
+    assert quotes
+    for quote in quotes:
+        source = ROOT / "docs/examples" / quote.no_run.removeprefix("quoted from ")
+        assert quote.text in source.read_text(encoding="utf-8"), str(quote)
+
+
 def test_code_blocks_fit_the_page() -> None:
     shown = [block for block in BLOCKS if block.page.startswith(("README.md", "docs/")) and block.language != "mermaid"]
 
