@@ -154,7 +154,12 @@ class Workers(contextlib.ExitStack):
                 worker = self._context.Process(target=_serve, args=arguments)
                 worker.start()
             self.workers.append(worker)
-            reader.recv()
+            try:
+                reader.recv()
+            except EOFError:
+                # A consumer starts before its server is ready, so a planned kill can already have hit this worker.
+                if worker not in self._victims:
+                    raise
 
     def _on_event(self, event: str, description: str, port: int) -> bool:
         """Make the next planned kill if it is due, and return whether it was."""
