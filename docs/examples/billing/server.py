@@ -61,13 +61,14 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
         events=Event | AuditDue,
     ) as j:
         schedule_audit(j)
-        consumer = partial(
-            j.consumer, start="beginning", concurrency=8, stop_process=True
-        )
+        consumer = partial(j.consumer, start="beginning", stop_process=True)
         # With two consumers, an outage of the mail server can't delay a charge.
         with (
-            consumer("charges", intents=partial(charges.intents, j)),
-            consumer("mails", intents=partial(mails.intents, j)),
+            consumer(
+                "charges", intents=partial(charges.intents, j), concurrency=8
+            ),
+            # A crash makes every mail in progress uncertain, so keep them few.
+            consumer("mails", intents=partial(mails.intents, j), concurrency=2),
         ):
             api.state.journal = j
             yield
