@@ -7,7 +7,7 @@ from domain import CheckedOut, Event, Held, Paid, Refunded, seats
 from sqlalchemy.ext.asyncio import AsyncSession
 
 from journal import Committed
-from journal.contrib import sql
+from journal.contrib.sql import ReadModel
 
 
 async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
@@ -29,7 +29,7 @@ async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
         sale.refund = data.refund
 
 
-sales = sql.ReadModel(
+sales = ReadModel(
     "sales",
     ReadModelSession,
     update_sale,

@@ -21,7 +21,7 @@ def guarantees_section(heading: str) -> str:
 
 
 def provisional_names() -> set[str]:
-    return set(re.findall(r"`(\w+)`", guarantees_section("What is provisional")))
+    return set(re.findall(r"`(?:\w+\.)?(\w+)`", guarantees_section("What is provisional")))
 
 
 def kept_names() -> tuple[set[str], set[str]]:
