@@ -242,7 +242,9 @@ class Audit:
         if position != self.position(key):
             return "answer about an earlier event was recorded"
         is_found_after_refusal = last.reason == "refusal-unconfirmed" and entry.proof
-        if entry.phase is ACCEPTED or is_found_after_refusal:
+        # If the last attempt in the old logs was rejected, an operator has to check what the lookup has found.
+        is_found_after_restore = entry.reason == "found-after-restore" and entry.proof and self.sim.has_old_logs
+        if entry.phase is ACCEPTED or is_found_after_refusal or is_found_after_restore:
             return None
         if entry.phase is UNCERTAIN and provider.lookup != "queryable":
             return "uncertain although the provider knows"

@@ -47,6 +47,8 @@ class Simulation(Scheduler, abc.ABC):
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
     wait_timeout: float = 30
+    has_old_logs = False
+    """Whether restores are confirmed with logs."""
     rejections: tuple[type[Exception], ...] = ()
     """The errors with which a decision of this workload may reject its own write."""
 

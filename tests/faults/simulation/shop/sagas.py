@@ -58,7 +58,7 @@ class StepProvider(Provider):
         self.handled_by: set[int] = set()
         self.is_unreliable = False
         self._is_charge = is_charge
-        # Only charges become uncertain, so that `on_uncertain="continue"` has nothing that it may pass.
+        # Only a charge's lookup can be inconclusive. `on_uncertain="continue"` may thus never pass a missing step.
         lookups = ["authoritative", "queryable"] if is_charge else ["authoritative"]
         self.lookup = sim.random.choice([*lookups, ""] if self.deduplicates else lookups)
 
@@ -173,18 +173,21 @@ class Sagas:
             sim.check(_is_handled(entry), "charge got another outcome after it was compensated", key)
             sim.coverage[RECORDED_AGAIN] += 1
 
+    def uncertain_keys(self) -> list[Key]:
+        """Return the keys of the effects that need an operator."""
+        records = self._sim.audit.events
+        return [key for key in self.providers if records[key] and records[key][-1].record.phase is UNCERTAIN]
+
     def resolve_doubts(self) -> None:
-        """Check the provider of each charge that needs an operator, and record the truth."""
+        """Check the provider of each uncertain effect, and record the truth."""
         sim = self._sim
         if sim.awaits_confirmation():
             return
-        for key, provider in self.providers.items():
-            for last in sim.audit.history(key)[-1:]:
-                if last.phase is UNCERTAIN:
-                    provider.cancel_requests()
-                    outcome = Accepted(provider.proof) if provider.deliveries else NotPerformed("checked")
-                    errors = (EffectConflictError, EffectInFlightError)
-                    sim.start("resolve", self._resolution(key, outcome), errors=errors)
+        for key in self.uncertain_keys():
+            provider = self.providers[key]
+            provider.cancel_requests()
+            outcome = Accepted(provider.proof) if provider.deliveries else NotPerformed("checked")
+            sim.start("resolve", self._resolution(key, outcome), errors=(EffectConflictError, EffectInFlightError))
 
     def overrule(self) -> None:
         """Try to allow another attempt of a charge that was compensated."""

@@ -25,6 +25,8 @@ REPORTS: Final = "reports"
 CRON: Final = "*/5 * * * *"
 CRON_SECONDS: Final = 300
 CLOSE_RACE_SECONDS: Final = 30
+CALL_STEPS_MAX: Final = 300
+"""A call commits within this many steps of reading the clock."""
 
 SET: Final = "timers set"
 REPLACED: Final = "timers replaced"
@@ -186,7 +188,7 @@ class TimerModel:
             if firsts.setdefault(timer.stream, timer) is not timer:
                 timer.first_since = None
             elif timer.first_since is None:
-                timer.first_since = now
+                timer.first_since = self._latest_recent_time()
         holds_all = self._holds_all(list(firsts.values()))
         for timer in self.pending:
             if timer.due > now:
@@ -197,6 +199,11 @@ class TimerModel:
             timer.was_in_time |= not is_late
             timer.was_unblocked |= not holds_all
             timer.is_released |= is_releasing and (is_late or holds_all)
+
+    def _latest_recent_time(self) -> int:
+        """Return the latest time that a running call may have read, before the clock went back."""
+        steps = range(max(self._sim.steps - CALL_STEPS_MAX, 1), self._sim.steps + 1)
+        return max(self._times[step] for step in steps)
 
     def _holds_all(self, firsts: list[Expected]) -> bool:
         """Return whether the earliest pending timer is certainly so late that the clock may be wrong."""

@@ -81,6 +81,7 @@ class ShopSimulation(Simulation):
     process_type = ShopProcess
     has_delays = True
     has_timers = True
+    has_old_logs = True
     rejections = (_RejectedError, _OutdatedError, Refused)
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
@@ -379,7 +380,7 @@ class ShopSimulation(Simulation):
         self.check(is_clean and self.audit.head == head, "replay did something", replay)
 
     def _attend(self) -> None:
-        """Do what only an operator can: resolve charges, release held timers, and cancel those that are stale."""
+        """Do what only an operator can: resolve effects, release held timers, and cancel those that are stale."""
         self._sagas.resolve_doubts()
         times = [timer.due for timer in self._model.pending] + [self._cron.due or self.seconds]
         if self.seconds - min(times) > WEEK:
@@ -393,6 +394,8 @@ class ShopSimulation(Simulation):
             return "timer never fired"
         if read_cursor(self.store, CURSOR) < self.events()[-1].position:
             return "consumer did not catch up"
+        if self._sagas.uncertain_keys():
+            return "effect stayed uncertain"
         return None
 
 
