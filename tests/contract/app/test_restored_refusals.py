@@ -76,7 +76,7 @@ FOUND = ("uncertain", "refused", "ch_1")
         (False, NotPerformed(), FAILED),
         (False, "ch_1", FOUND),
         (True, None, REFUSED),
-        (True, NotPerformed(), FAILED),
+        (True, NotPerformed(), ("uncertain", "success-denied", None)),
         (True, "ch_1", FOUND),
     ],
 )
