@@ -15,7 +15,7 @@ def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock:
     start = clock.now
 
     def renew(event: Committed) -> list[Intent]:
-        days = {1: 30, 2: 60, 3: 90}[event.sequence]  # The second timer is due as soon as it is set.
+        days = {1: 29, 2: 60, 3: 90}[event.sequence]  # The second timer is due as soon as it is set.
         j.execute(set_renewal, "plan", START + days * DAY, key=event.op_id)
         return []
 

@@ -268,3 +268,34 @@ def test_read_only_journal_lists_timers_but_never_fires_them(j: Journal, open_jo
         reader.fire_timers()
     reader.recover(0, intents=lambda _: [])
     assert [timer.op_id for timer in reader.timers()] == ["1"]
+
+
+@pytest.mark.parametrize("was_polled", [False, True])
+def test_renewal_that_is_set_again_just_after_its_time_fires_once(
+    j: Journal, clock: ManualClock, was_polled: bool
+) -> None:
+    j.execute(set_renewal, "plan", START + DAY, key="subscribe")
+    clock.advance(DAY + MINUTE)
+    if was_polled:
+        j.fire_timers()
+    j.execute(set_renewal, "plan", START + DAY, key="change address")
+    assert (events(j), j.timers()) == (["renew"], [])
+
+    j.execute(set_renewal, "plan", START + 30 * DAY, key="paid")
+    j.execute(set_renewal, "plan", START + DAY, key="late change of address")
+    assert [timer.at for timer in j.timers()] == [START + 30 * DAY]
+
+
+def test_timer_that_differs_from_a_fired_one_in_any_way_fires_too(j: Journal) -> None:
+    first: dict[str, Any] = {"stream": "ann", "data": "renew", "name": "renewal", "at": START}
+    without_delay = {"at": None, "after": timedelta()}
+    changes: list[dict[str, Any]] = [{}, {"stream": "bob"}, {"data": "end"}, {"name": "other"}, {"at": START - HOUR}]
+    changes += [{"name": None}, {"name": None}, without_delay, without_delay]
+    for number, change in enumerate(changes):
+        j.schedule(**first | change, op_id=str(number))
+        assert j.fire_timers() == 1
+
+    j.reset("ann")
+    j.schedule(**first, op_id="after the reset")
+    assert j.fire_timers() == 1
+    assert list(j.verify()) == []
