@@ -86,9 +86,11 @@ def test_command_can_replace_a_failing_timer(j: Journal, clock: ManualClock) -> 
     assert states(j) == {"order-1": "pending"}
 
 
-def test_timer_whose_id_an_append_has_taken_is_kept(j: Journal) -> None:
+@pytest.mark.parametrize("event", ["remind", "something else"])
+def test_timer_whose_id_an_append_has_taken_is_kept(j: Journal, event: str) -> None:
     j.schedule("ann", "remind", op_id="1", at=START)
-    j.append("ann", "something else", op_id="1")
+    j.schedule("bob", "remind", op_id="1", at=START)
+    j.append("ann", event, op_id="1")
     j.fire_timers()
     assert states(j) == {"ann": "failing"}
 
