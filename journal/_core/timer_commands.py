@@ -20,6 +20,7 @@ from journal._core.log.streams import read_epoch
 from journal._core.requests import Context, Read, Steps
 from journal._core.timers import setting
 from journal._core.validation import check_stream
+from journal.errors import IdentityConflictError
 
 _KEY_START: Final = re.compile(r"journal\.(?P<action>schedule|cancel_timers)/(?P<length>[0-9]{1,9}):")
 
@@ -71,7 +72,7 @@ def execute_schedule(
     key = yield from _key_for("schedule", stream, op_id)
     arguments = (stream, data, op_id, name, (at, after))
     call = commands.new_call(ctx, hooks, run, schedule, arguments, key=key, actor=actor, metadata=metadata)
-    yield from call.settle()
+    yield from _naming_id(call.settle(), stream, op_id)
 
 
 def execute_cancel(
@@ -81,7 +82,15 @@ def execute_cancel(
     stream, name, op_id = _check_names(stream, name, op_id)
     key = yield from _key_for("cancel_timers", stream, op_id)
     call = commands.new_call(ctx, hooks, run, cancel_timers, (stream, name), key=key, actor="", metadata=None)
-    yield from call.settle(fires_timers=False)
+    yield from _naming_id(call.settle(fires_timers=False), stream, op_id)
+
+
+def _naming_id(command: Steps[object], stream: str, op_id: str) -> Steps[None]:
+    """Run a command. Let a conflict name the caller's ID, instead of the key that we have derived from it."""
+    try:
+        yield from command
+    except IdentityConflictError as error:
+        raise IdentityConflictError(stream, op_id, error.position, is_for_timer=True) from None
 
 
 def _check_names(stream: str, name: str | None, op_id: str | UUID) -> tuple[str, str | None, str]:

@@ -109,8 +109,9 @@ def test_retried_calls_neither_revive_a_cancelled_timer_nor_cancel_a_newer_one(j
 def test_id_that_is_reused_for_another_timer_conflicts(open_journal: Opener, event: object, after: timedelta) -> None:
     j = open_journal(events=Remind | Expire)
     j.schedule("ann", Remind("ann"), op_id="1", after=DAY)
-    with pytest.raises(IdentityConflictError):
+    with pytest.raises(IdentityConflictError) as raised:
         j.schedule("ann", event, op_id="1", after=after)
+    assert (raised.value.stream, raised.value.op_id) == ("ann", "1")
 
 
 def test_id_of_a_stored_event_conflicts_unless_the_call_is_a_true_repeat(j: Journal) -> None:
