@@ -20,8 +20,8 @@ from journal._core.requests import Context, Steps
 from journal._core.timers import permission, rows, setting
 from journal._core.timers.rows import TimersByStream, TimerUpdate
 from journal._core.validation import check_stream
-from journal._format.records import StepRecord, TimerRow
-from journal._store import STEPS, Conflict, Decision, Reader, Write
+from journal._format.records import RestoredRow, StepRecord, TimerRow
+from journal._store import STEPS, Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
 
@@ -46,9 +46,10 @@ def declare(
     )
     declared = tick_after(timer, now, now)
 
-    def change(_: Reader, stored: TimersByStream) -> TimersByStream:
+    def change(reader: Reader, stored: TimersByStream) -> TimersByStream:
         old = stored[stream]
-        new = [_redeclare(each, declared, now) if each.name == name else each for each in old]
+        restore = read_restored(reader)
+        new = [_redeclare(each, declared, now, restore) if each.name == name else each for each in old]
         if not any(each.name == name for each in old):
             new.append(declared)
         rows.check_room(stream, old, new)
@@ -67,7 +68,7 @@ def declare(
         pass  # Another process has just started the log.
 
 
-def _redeclare(old: TimerRow, declared: TimerRow, now: int) -> TimerRow:
+def _redeclare(old: TimerRow, declared: TimerRow, now: int, restore: RestoredRow | None) -> TimerRow:
     """Return what becomes of a stored timer when the service declares its name again."""
     if not old.cron or is_ahead(old, now):
         return declared
@@ -81,8 +82,11 @@ def _redeclare(old: TimerRow, declared: TimerRow, now: int) -> TimerRow:
         moved = _tick_on(declared, day)
         if _tick_id(declared, moved) == old.op_id:
             return replace(updated, at=moved)
-    is_due = old.at <= now
-    return updated if is_due else declared
+    # A tick that was due before a restore may have run in the history that was lost. The
+    # new schedule would give that run another ID, so that its effects would happen again.
+    may_have_run = restore is not None and old.at <= restore.at
+    keeps_run = old.at <= now and not may_have_run
+    return updated if keeps_run else declared
 
 
 def _differ_only_in_time_of_day(old: TimerRow, new: TimerRow) -> bool:
@@ -119,20 +123,26 @@ def latest_tick(timer: TimerRow, now: int) -> TimerRow:
     return timer if latest == timer.at else _at_tick(timer, latest)
 
 
-def missed_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
-    """Return a cron timer at the tick with this ID, if that lies between its pending tick and now."""
+def past_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
+    """Return a cron timer at the past tick with this ID, which may come from an earlier schedule, or else `None`."""
+    name, _, suffix = op_id.rpartition("#timer@")
+    day = _day_in(op_id)
     try:
-        day = _day_in(op_id)
         if day is None:
-            named_time = datetime.strptime(op_id.rpartition("@")[2], "%Y-%m-%dT%H:%M:%S%z")
-            tick = next(_ticks_after(timer, rows.to_nanoseconds(named_time) - SECOND_NS))
+            tick = rows.to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
         else:
             tick = _tick_on(timer, day)
+            if _tick_id(timer, tick) != op_id or tick > now:  # The earlier schedule's time of day is unknown.
+                tick = _midnight(timer, day)
     except (ValueError, OverflowError):  # The ID doesn't end with a tick.
         return None
-    found = _at_tick(timer, tick)
-    was_missed = found.op_id == op_id and timer.at <= tick <= now
-    return found if was_missed else None
+    is_own_past_tick = name == timer.name and 0 <= tick <= now
+    return replace(timer, at=tick, op_id=op_id) if is_own_past_tick else None
+
+
+def successor(timer: TimerRow, fired: TimerRow, now: int) -> TimerRow:
+    """Return what becomes of a stored cron timer once a tick has fired. An operator may fire an earlier tick."""
+    return timer if fired.at < timer.at else tick_after(timer, fired.at, now)
 
 
 def _at_tick(timer: TimerRow, tick: int) -> TimerRow:
@@ -159,11 +169,14 @@ def _day_in(op_id: str) -> date | None:
 
 def _tick_on(timer: TimerRow, day: date) -> int:
     """Return the first tick that belongs to a local date, or to a later one."""
-    midnight = datetime.combine(day, time(), ZoneInfo(timer.timezone))
-    ticks = _ticks_after(timer, rows.to_nanoseconds(midnight) - SECOND_NS)
+    ticks = _ticks_after(timer, _midnight(timer, day) - SECOND_NS)
     tick = next(ticks)
     belongs_to_day_before = _day_in(_tick_id(timer, tick)) == day - timedelta(days=1)
     return next(ticks) if belongs_to_day_before else tick
+
+
+def _midnight(timer: TimerRow, day: date) -> int:
+    return rows.to_nanoseconds(datetime.combine(day, time(), ZoneInfo(timer.timezone)))
 
 
 def _time_of_day(timer: TimerRow) -> timedelta | None:

@@ -131,8 +131,8 @@ def test_operator_repeats_lost_events_of_timers_in_their_place(service: Service,
     assert service.j.timers() == pending
 
 
-@pytest.mark.parametrize("op_id", ["other", "daily#timer@2025-12-31", "daily#timer@2026-02-01", "x#timer@2026-01-02"])
-def test_operator_cannot_fire_a_tick_that_was_not_missed(j: Journal, clock: ManualClock, op_id: str) -> None:
+@pytest.mark.parametrize("op_id", ["other", "daily#timer@noon", "daily#timer@2026-02-01", "x#timer@2026-01-02"])
+def test_operator_cannot_fire_an_unknown_or_future_tick(j: Journal, clock: ManualClock, op_id: str) -> None:
     j.cron("reports", "daily", "30 2 * * *", "UTC", name="daily")
     clock.advance(3 * DAY)
     with pytest.raises(LookupError, match="has no timer"):
@@ -176,3 +176,29 @@ def test_compaction_forgetting_and_rebuilding_keep_timers(j: Journal, path: obje
     j.vacuum()
     assert j.fire_timers() == 2
     assert list(j.verify()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_repeated", [False, True])
+@pytest.mark.parametrize("old, new", [("30 2 * * *", "30 2,14 * * *"), ("0 */12 * * *", "15 0 * * *")])
+def test_lost_ticks_do_not_run_again_under_a_new_expression(
+    service: Service, clock: ManualClock, old: str, new: str, is_repeated: bool
+) -> None:
+    service.j.cron("reports", "report", old, "UTC", name="sales")
+    service.back_up()
+    for _ in range(2):
+        clock.advance(DAY + 3 * HOUR)
+        service.recover()
+    lost = service.charges.copy()
+
+    service.restore()
+    service.j.cron("reports", "report", new, "UTC", name="sales")
+    if is_repeated:
+        for op_id in lost:
+            assert Admin(service.j).fire_timer("reports", op_id, **BY_ANN)
+    service.j.confirm_restored(without_logs=True, trust_lookups=True)
+    service.recover()
+    assert service.charges == lost
+
+    clock.advance(DAY)
+    assert service.j.fire_timers() == 1
