@@ -56,7 +56,9 @@ def cancel_timer(
     """Cancel a timer, so that its event is never appended.
 
     To list a stream's timers, pass the stream to `journal show`. If the cancelled timer was blocking others that are
-    due, they fire next. A cron timer comes back the next time that your service declares it.
+    due, they fire next.
+
+    For a cron timer, its ID skips only the pending run. Its name ends the timer, until your service declares it again.
 
     Exits with 1 if there is no such timer, for example because it has just fired.
     """
@@ -74,7 +76,7 @@ def cancel_timer(
 
 
 def _find_id(timers: list[Timer], id_or_name: str) -> str:
-    ids_by_name = {timer.name: timer.op_id for timer in timers}
+    ids_by_name = {timer.name: timer.op_id for timer in timers if not timer.cron}
     if any(timer.op_id == id_or_name for timer in timers):
         return id_or_name
     return ids_by_name.get(id_or_name, id_or_name)

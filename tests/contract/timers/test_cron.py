@@ -146,3 +146,13 @@ def test_invalid_schedule_stores_nothing(j: Journal, expression: Any, timezone: 
     with pytest.raises(error, match=message):
         declare(j, expression, timezone)
     assert (j.head(), j.timers()) == (0, [])
+
+
+def test_operator_skips_one_run_by_its_id_and_ends_the_timer_by_its_name(j: Journal, clock: ManualClock) -> None:
+    j.cron("order-1", "refused", "30 2 * * *", "UTC", name="report")
+    clock.advance(3 * DAY)
+    j.fire_timers()
+    admin_of(j).cancel_timer("order-1", j.timers()[0].op_id, **BY_ANN)
+    assert [(timer.op_id, timer.state) for timer in j.timers()] == [("report#timer@2026-01-04", "pending")]
+    admin_of(j).cancel_timer("order-1", "report", **BY_ANN)
+    assert j.timers() == []
