@@ -68,6 +68,22 @@ def test_consumer_retries_a_compensation_without_repeating_the_charge(agency: Ag
     assert agency.requests == [*COMPENSATED, "cancel-flight"]
 
 
+@with_each_consumer
+def test_intent_in_a_finally_block_stops_the_event_instead_of_being_lost(j: Journal, concurrency: int) -> None:
+    def intents(_: Committed) -> Iterator[Intent]:
+        try:
+            yield Intent("charge", Stub(Declined()), permanent=Declined, on_permanent_failure=lambda _: [])
+        finally:
+            yield Intent("unlock", Stub("unlocked"))
+
+    j.append("trip-1", "ordered", op_id="1")
+
+    with pytest.raises(RuntimeError, match="return that intent from the handler"):
+        j.recover("trips", intents=intents, concurrency=concurrency)
+
+    assert j.cursor("trips") == 0
+
+
 def test_replay_passes_the_same_error_and_sends_nothing(agency: Agency) -> None:
     agency.recover(0)
 
