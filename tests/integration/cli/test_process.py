@@ -225,8 +225,8 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
         listed = {name for name, each in COMMANDS.items() if each.rich_help_panel != "PostgreSQL" and not each.hidden}
         tested = {" ".join(map(str, arguments[:words])) for _, arguments in commands for words in (1, 2)}
         assert listed - tested == {
-        "cancel-timer",
-        "release-timers",
+            "cancel-timer",
+            "release-timers",
             "demo",
             "ui",
             "worker",
