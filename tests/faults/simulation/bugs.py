@@ -113,7 +113,7 @@ def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
 EFFECT_BUGS: Final = {
     "intent is not guarded": _unguarded(intents, None),
     "late outcome replaces the first": _unguarded(outcomes, VIA_RUN),
-    "stale answer is recorded": _unguarded(lookups, VIA_RECONCILE),
+    "stale answer is recorded": _unguarded(ledger, VIA_RECONCILE),
     "run precedes the intent": Bug(protocol, "settle", _run_first, "without a durable intent"),
     # With an unstorable result, this bug can violate another invariant first.
     "intent is not released": Bug(
@@ -171,7 +171,9 @@ CONSUMER_BUGS: Final = {
         Scheduler, "settled_through", lambda _, scheduler, _saved: scheduler.read_through, "saved cursor", _BLOCKED
     ),
     "deferred event is not saved": Bug(Saver, "_changed_rows", _without_deferred_rows, "has no row", _BLOCKED),
-    "start forgets the deferred events": Bug(Feed, "add_again", _do_nothing, "saved cursor|started ahead", _BLOCKED),
+    "start forgets the deferred events": Bug(
+        Feed, "add_again", _do_nothing, "saved cursor|started ahead|never ran", _BLOCKED
+    ),
     "recover passes the deferred events": Bug(
         deferred, "settled_through", lambda *_, row, **__: row.read_through, "saved cursor", _BLOCKED
     ),
