@@ -130,11 +130,15 @@ def past_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
     try:
         if day is None:
             tick = rows.to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
+            usual_suffix = rows.to_datetime(tick).isoformat()
         else:
+            usual_suffix = day.isoformat()
             tick = _tick_on(timer, day)
             if _tick_id(timer, tick) != op_id or tick > now:  # The earlier schedule's time of day is unknown.
                 tick = _midnight(timer, day)
     except (ValueError, OverflowError):  # The ID doesn't end with a tick.
+        return None
+    if suffix != usual_suffix:  # Another spelling, such as "Z" for "+00:00", would append the same tick again.
         return None
     is_own_past_tick = name == timer.name and 0 <= tick <= now
     return replace(timer, at=tick, op_id=op_id) if is_own_past_tick else None

@@ -139,6 +139,19 @@ def test_operator_cannot_fire_an_unknown_or_future_tick(j: Journal, clock: Manua
         admin_of(j).fire_timer("reports", op_id, **BY_ANN)
 
 
+@pytest.mark.parametrize("expression, usual, other", [("30 2 * * *", "-", ""), ("30 * * * *", "+00:00", "Z")])
+def test_operator_cannot_repeat_a_tick_by_spelling_its_id_differently(
+    j: Journal, clock: ManualClock, expression: str, usual: str, other: str
+) -> None:
+    j.cron("reports", "report", expression, "UTC", name="report")
+    clock.advance(DAY)
+    j.fire_timers()
+    [fired] = j.read()
+
+    with pytest.raises(LookupError, match="has no timer"):
+        admin_of(j).fire_timer("reports", fired.op_id.replace(usual, other), **BY_ANN)
+
+
 @pytest.mark.parametrize("has_events", [False, True])
 def test_erasure_and_reset_delete_the_timers_of_their_stream(j: Journal, has_events: bool) -> None:
     for stream in ("erased", "reset", "kept"):
