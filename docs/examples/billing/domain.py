@@ -147,6 +147,10 @@ def subscribe(
 
 def prepay(tx: Transaction, customer: str, days: int) -> None:
     tx.append(customer, Prepaid(days))
+    # Otherwise the renewal could be over a week late, and the journal would
+    # hold its timer until an operator has checked the clock.
+    if tx.load(customer).paid_until < tx.now:
+        raise Refused("the prepayment must cover the days that are overdue")
     schedule_next_charge(tx, customer)
 
 

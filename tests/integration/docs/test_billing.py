@@ -185,6 +185,17 @@ def test_prepaid_year_postpones_the_next_charge(billing: Billing, moment: str, c
     assert billing.attempt_days == days
 
 
+def test_prepayment_must_cover_the_overdue_days(billing: Billing) -> None:
+    billing.subscribe("declined")
+    billing.wait(days=10)
+
+    statuses = [billing.post("prepay", days=days) for days in (1, 20)]
+    billing.wait(days=10)
+
+    assert statuses == [409, 204]
+    assert billing.attempt_days == [0, 1, 4, 20]
+
+
 @pytest.mark.parametrize("card, days_away, days", [("declined", 100, [0, 100, 130]), ("good", 10, [0, 30])])
 def test_returning_customer_pays_neither_for_the_gap_nor_twice(
     billing: Billing, card: str, days_away: int, days: list[int]
