@@ -215,3 +215,16 @@ def test_lost_ticks_do_not_run_again_under_a_new_expression(
 
     clock.advance(DAY)
     assert service.j.fire_timers() == 1
+
+
+@pytest.mark.slow
+def test_repeating_lost_skips_spares_the_tick_that_became_due_since(service: Service, clock: ManualClock) -> None:
+    service.j.cron("reports", "report", "30 2 * * *", "UTC", name="sales")
+    service.back_up()
+    clock.advance(4 * DAY)
+    service.restore()
+    for day in ("01", "03"):
+        Admin(service.j).cancel_timer("reports", f"sales#timer@2026-01-{day}", **BY_ANN)
+    service.j.confirm_restored(without_logs=True)
+    service.recover()
+    assert service.charges == ["sales#timer@2026-01-04"]
