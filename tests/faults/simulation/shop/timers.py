@@ -31,6 +31,7 @@ CALL_STEPS_MAX: Final = 300
 SET: Final = "timers set"
 REPLACED: Final = "timers replaced"
 SET_AGAIN: Final = "timers set again unchanged"
+SET_AFTER_FIRING: Final = "timers set again after they had fired"
 CANCELLED: Final = "timers cancelled"
 JUST_IN_TIME: Final = "timers cancelled just before their deadline"
 FIRED: Final = "timers fired"
@@ -51,6 +52,7 @@ class Expected:
 
     Attributes:
         origin: The request that set it, and the index of the action. This must determine the ID of its event.
+        action: The action that set it.
         first_since: When it became its stream's first timer, or `None` while it isn't.
         was_in_time: Whether it has ever been due, but no more than a week late.
         was_unblocked: Whether it has ever been due while no timer held all the others.
@@ -63,6 +65,7 @@ class Expected:
     event: str
     due: int
     origin: tuple[str, int]
+    action: Schedule
     first_since: int | None = None
     was_in_time: bool = False
     was_unblocked: bool = False
@@ -87,12 +90,14 @@ class TimerModel:
     def __init__(self, sim: ShopSimulation) -> None:
         self.pending: list[Expected] = []
         self._sim = sim
-        self._backups: list[tuple[int, list[Expected]]] = [(0, [])]  # Each has the number of writes before it.
+        self._spent: tuple[Schedule, ...] = ()  # These have fired, and do nothing if they are repeated.
+        # Each backup starts with the number of writes before it.
+        self._backups: list[tuple[int, list[Expected], tuple[Schedule, ...]]] = [(0, [], ())]
         self._times: dict[int, int] = {}  # by step
         self._ids: dict[tuple[str, int], str] = {}
         self._fired: set[tuple[str, int]] = set()
         self._rejected_events: set[str] = set()
-        sim.coverage.update(dict.fromkeys([*COUNTS, RELEASED], 0))
+        sim.coverage.update(dict.fromkeys([*COUNTS, RELEASED, SET_AFTER_FIRING], 0))
 
     def of_stream(self, stream: str) -> list[Expected]:
         """Return a stream's timers, in the order in which they must fire."""
@@ -104,9 +109,11 @@ class TimerModel:
         before = self.pending.copy()
         steps = range(sent_in + 1, self._sim.steps)
         for index, action in enumerate(request.actions):
-            if isinstance(action, Schedule):
+            if action in self._spent:
+                self._sim.coverage[SET_AFTER_FIRING] += 1
+            elif isinstance(action, Schedule):
                 due = action.seconds + (began_at if action.is_relative else 0)
-                timer = Expected(action.stream, action.name, action.event, due, (request.key, index))
+                timer = Expected(action.stream, action.name, action.event, due, (request.key, index), action)
                 timer.was_in_time = any(0 <= self._times[step] - due <= WEEK for step in steps)
                 self._set(timer, before)
             elif isinstance(action, Cancel):
@@ -165,6 +172,8 @@ class TimerModel:
         sim.coverage[RETRIED] += bool(timer.error)
         sim.coverage[RELEASED] += timer.is_released and timer.needs_release
         self._fired.add(timer.origin)
+        if timer.name is not None and not timer.action.is_relative:
+            self._spent += (timer.action,)
 
     def _check_id(self, timer: Expected, op_id: str) -> None:
         """Check that neither a restore nor a repeated setting has changed the ID, and with it the effects' keys."""
@@ -234,12 +243,13 @@ class TimerModel:
 
     def back_up(self, writes: int) -> None:
         """Remember the timers as they are after a number of writes."""
-        self._backups.append((writes, [copy.copy(timer) for timer in self.pending]))
+        self._backups.append((writes, [copy.copy(timer) for timer in self.pending], self._spent))
 
     def restore(self, writes: int) -> None:
         """Go back to the timers after a number of writes."""
         self._backups = [backup for backup in self._backups if backup[0] <= writes]
-        self.pending = [copy.copy(timer) for timer in self._backups[-1][1]]
+        _, pending, self._spent = self._backups[-1]
+        self.pending = [copy.copy(timer) for timer in pending]
 
 
 class CronModel:
