@@ -13,6 +13,7 @@ import pytest
 import journal
 from journal import Accepted, EffectFailedError, Intent, Journal, NotPerformed
 from journal.contrib import sql
+from journal.errors import EffectConflictError
 from tests.support.cli import json_logger
 from tests.support.stubs import Clock
 from tests.support.trips import BY, COMPENSATED, Agency, key
@@ -94,6 +95,31 @@ def test_log_decides_whether_a_failure_was_handled(
 
     assert agency.stop_reason() == reason
     assert (agency.requests, agency.handled) == ([], [])
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_handled_failure_stays_final_if_the_backup_has_it_as_uncertain(agency: LoggingAgency, is_cleared: bool) -> None:
+    agency.only_charge()
+    agency.charge_options = {"reconcile": lambda: None}
+    agency.errors["charge"].append(TimeoutError())
+    agency.recover()
+    assert agency.stop_reason() == "uncertain"
+    agency.back_up()
+    agency.admin.resolve(key("charge"), NotPerformed("checked"), **BY)
+    agency.decline()
+    agency.recover()
+    agency.restore()
+    agency.j.confirm_restored(logs=[agency.log])
+
+    with pytest.raises(EffectConflictError, match="Resolve it as not performed"):
+        agency.admin.resolve(key("charge"), Accepted("receipt"), **BY)
+    if is_cleared:
+        agency.j.clear_effect(key("charge"), reason="checked")
+    else:
+        agency.admin.resolve(key("charge"), NotPerformed("checked"), **BY)
+
+    assert (agency.stop_reason(), agency.requests) == (None, [])
+    assert agency.record("charge").reason == "handled"
 
 
 def test_failed_compensation_raises_the_alarm_again(agency: LoggingAgency) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from journal import Accepted, Committed, EffectFailedError, Intent, NotPerformed
 from journal._codec.keys import decode_key
-from journal._format.records import FAILED, INTENT, UNCERTAIN, StoredEffectEvent
+from journal._format.records import FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Declined, Provider
@@ -169,7 +169,9 @@ class Sagas:
         key: Any = decode_key(entry.key)
         earlier = [row.record for row in sim.audit.events[key][:-1]]
         sim.check(not any(map(_is_handled, earlier)), "handled failure changed", key)
-        if self.providers[key].handled_by and entry.phase is not INTENT:
+        # If the backup has the charge as uncertain, the operator repeats the resolution that preceded its failure.
+        is_repeated_resolution = entry.phase is FAILED and entry.via is VIA_RESOLVE
+        if self.providers[key].handled_by and entry.phase is not INTENT and not is_repeated_resolution:
             sim.check(_is_handled(entry), "charge got another outcome after it was compensated", key)
             sim.coverage[RECORDED_AGAIN] += 1
 
