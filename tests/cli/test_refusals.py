@@ -9,12 +9,10 @@ import pytest
 from journal.admin import Applied
 from tests.support.refusals import RefusedShop
 
-pytestmark = pytest.mark.parametrize("is_job", [True, False], ids=["job", "recover"])
 
-
-def test_true_decline_needs_no_operator(tmp_path: Path, is_job: bool) -> None:
-    shop = RefusedShop(tmp_path, is_job=is_job, found=None)
-    with closing(shop.app):
+def test_true_decline_needs_no_operator(tmp_path: Path) -> None:
+    shop = RefusedShop(tmp_path, found=None)
+    with closing(shop):
         shop.work()
         shop.work(after=600)
         effect = shop.admin.effect("charge")
@@ -31,10 +29,10 @@ def test_true_decline_needs_no_operator(tmp_path: Path, is_job: bool) -> None:
 
 @pytest.mark.parametrize("option, requests, shipped", [("--as-found", 2, 1), ("--not-performed", 3, 0)])
 def test_printed_answer_settles_a_result_that_was_found_after_a_refusal(
-    tmp_path: Path, is_job: bool, option: str, requests: int, shipped: int
+    tmp_path: Path, option: str, requests: int, shipped: int
 ) -> None:
-    shop = RefusedShop(tmp_path, is_job=is_job, found="charge-1")
-    with closing(shop.app):
+    shop = RefusedShop(tmp_path, found="charge-1")
+    with closing(shop):
         shop.work_until_looked_up()
         status = shop.command("status", tmp_path).stdout
         (command,) = (line.strip() for line in status.splitlines() if option in line)
@@ -47,9 +45,9 @@ def test_printed_answer_settles_a_result_that_was_found_after_a_refusal(
         assert (shop.admin.attention(), shop.requests, shop.shipped) == ([], requests, shipped)
 
 
-def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Path, is_job: bool) -> None:
-    shop = RefusedShop(tmp_path, is_job=is_job, found="declined-1")
-    with closing(shop.app):
+def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Path) -> None:
+    shop = RefusedShop(tmp_path, found="declined-1")
+    with closing(shop):
         shop.work_until_looked_up()
         (effect,) = shop.admin.attention()
 
@@ -61,9 +59,9 @@ def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Pat
         assert shop.admin.attention() == [effect]
 
 
-def test_success_behind_a_final_refusal_can_be_recorded(tmp_path: Path, is_job: bool) -> None:
-    shop = RefusedShop(tmp_path, is_job=is_job, found=None, has_lookup=False)
-    with closing(shop.app):
+def test_success_behind_a_final_refusal_can_be_recorded(tmp_path: Path) -> None:
+    shop = RefusedShop(tmp_path, found=None, has_lookup=False)
+    with closing(shop):
         shop.work_until_looked_up()
         effect = shop.admin.effect("charge")
         assert effect is not None
@@ -73,4 +71,4 @@ def test_success_behind_a_final_refusal_can_be_recorded(tmp_path: Path, is_job: 
         assert shop.command("resolve", tmp_path, "charge", *answer).exit_code == 0
         shop.work()
 
-        assert (shop.requests, shop.shipped) == (2, 1 if is_job else 0)  # The cursor has passed the event.
+        assert (shop.requests, shop.shipped) == (2, 0)  # The cursor has passed the event.

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from typer.testing import Result
 
-from journal import App, Committed, Intent, NotPerformed, Retry
+import journal
+from journal import Committed, Intent, NotPerformed
 from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.cli import run
@@ -17,37 +18,36 @@ class DeclinedError(Exception):
 
 
 class RefusedShop:
-    """Charges and ships order 7 in a job or with `recover`. The lookup returns `found`, or raises `NotPerformed`."""
+    """Charges and ships order 7 with `recover`. The lookup returns `found`, or raises `NotPerformed`."""
 
-    def __init__(self, path: Path, *, is_job: bool, found: str | None, has_lookup: bool = True) -> None:
+    def __init__(self, path: Path, *, found: str | None, has_lookup: bool = True) -> None:
         self.clock = ManualClock()
-        self.app = App(path, clock=self.clock)
+        self.j = journal.open(path, clock=self.clock)
         self.requests = 0
         self.shipped = 0
-        self._is_job = is_job
+        self._path = path
         self._found = found
         self._has_lookup = has_lookup
-        if is_job:
-            self._submit()
-        else:
-            self.app.journal.append("orders", 7, op_id="7")
+        self.j.append("orders", 7, op_id="7")
 
     @property
     def admin(self) -> Admin:
-        return Admin(self.app.journal)
+        return Admin(self.j)
 
     def command(self, *arguments: object) -> Result:
         """Run a command, which needs to open the journal itself."""
-        self.app.close()
-        return run(*arguments)
+        self.close()
+        result = run(*arguments)
+        self.j = journal.open(self._path, clock=self.clock)
+        return result
+
+    def close(self) -> None:
+        self.j.close()
 
     def work(self, *, after: float = 2) -> None:
         """Let some seconds pass, and then do the work that is due."""
         self.clock.advance(after)
-        if self._is_job:
-            self.app.recover()
-        else:
-            self.app.journal.recover("payments", intents=self._intents)
+        self.j.recover("payments", intents=self._intents)
 
     def work_until_looked_up(self) -> None:
         """Time out, be refused, and ask the lookup, all within the grace period."""
@@ -72,20 +72,3 @@ class RefusedShop:
             Intent("charge", self._charge, reconcile=lookup, idempotent=3_600, permanent=DeclinedError),
             Intent("ship", self._ship, idempotent=False),
         ]
-
-    def _submit(self) -> None:
-        retry = Retry(initial=1, factor=1, jitter=False)
-
-        @self.app.effect(key=lambda: "charge", idempotent=3_600, permanent=DeclinedError, retry=retry)
-        def charge() -> str:
-            return self._charge()
-
-        if self._has_lookup:
-            charge.reconcile(self._look_up)
-
-        @self.app.handler
-        def fulfil(_order: int) -> None:
-            charge()
-            self._ship()
-
-        fulfil.submit(7, id="7")

@@ -21,8 +21,8 @@ CHARGE = 'effect?key="charge"'
     ],
 )
 def test_page_explains_a_refusal(tmp_path: Path, found: str | None, has_lookup: bool, notice: str) -> None:
-    shop = RefusedShop(tmp_path, is_job=True, found=found, has_lookup=has_lookup)
-    with closing(shop.app), mounted(shop.app, allow_writes=True) as client:
+    shop = RefusedShop(tmp_path, found=found, has_lookup=has_lookup)
+    with closing(shop), mounted(shop.j, allow_writes=True) as client:
         shop.work_until_looked_up()
 
         text = client.get(CHARGE).text
@@ -34,14 +34,14 @@ def test_page_explains_a_refusal(tmp_path: Path, found: str | None, has_lookup: 
 
 @pytest.mark.needs("chromium")
 def test_result_that_was_found_after_a_refusal_is_accepted_alone(page: Page, tmp_path: Path) -> None:
-    shop = RefusedShop(tmp_path, is_job=True, found="charge-1")
-    with closing(shop.app), mounted(shop.app, allow_writes=True) as client:
+    shop = RefusedShop(tmp_path, found="charge-1")
+    with closing(shop), mounted(shop.j, allow_writes=True) as client:
         shop.work_until_looked_up()
 
         page.goto(f"{client.base_url}effects")
         expect(page.locator("td.cause")).to_contain_text('Found "charge-1" after a refusal')
         expect(page.get_by_role("checkbox")).to_have_count(0)
-        page.get_by_role("link", name="charge(").click()
+        page.get_by_role("link", name="charge").click()
         page.get_by_label("Accept the found result").check()
         page.get_by_label("Reason").fill("it is paid")
         page.get_by_role("button", name="Record outcome").click()
