@@ -1,4 +1,4 @@
-"""An app whose provider can fail, for the tests of handling an incident with `Admin`, the commands and the UI."""
+"""A service whose provider can fail, for the tests of handling an incident with `Admin`, the commands and the UI."""
 
 import contextlib
 import subprocess
@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Collection, Iterator
 from datetime import datetime
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Self
@@ -14,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import App, Journal, NotPerformed, Retry
+from journal import App, Committed, Intent, Journal, Key, NotPerformed, Retry
 from journal._codec.keys import encode_key
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.reading import read_events
@@ -23,6 +24,85 @@ from journal._store import Write
 from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.keys import key_in_job
+
+
+class Invoices:
+    """A consumer named "collect" that charges each invoice once, and continues past an uncertain charge.
+
+    Each customer has a stream. The key of a charge is `("charge", invoice_id)`.
+
+    Attributes:
+        failure: Raised by each charge. `ConnectionError` is definite, `PermissionError` is permanent, and
+            `TimeoutError` is ambiguous.
+        charges: The ID of each invoice that was charged.
+        result: If set, each charge returns this instead of an ID such as "ch-1".
+    """
+
+    def __init__(self, location: Any, **options: Any) -> None:
+        self.location = location
+        self.clock = ManualClock()
+        self.failure: type[Exception] | None = None
+        self.charges: list[str] = []
+        self.result: object = None
+        self._options = options
+        self._journal: Journal | None = None
+
+    @property
+    def j(self) -> Journal:
+        """The journal, which is reopened after `close`."""
+        if self._journal is None:
+            self._journal = journal.open(self.location, clock=self.clock, **self._options)
+        return self._journal
+
+    @property
+    def admin(self) -> Admin:
+        return Admin(self.j)
+
+    def close(self) -> None:
+        """Close the journal, for example so that a command can open it in this process."""
+        if self._journal is not None:
+            self._journal.close()
+            self._journal = None
+
+    def submit(self, *ids: str, customer: str = "ann") -> None:
+        self.j.append_all(customer, [(invoice_id, {"id": invoice_id, "customer": customer}) for invoice_id in ids])
+
+    def intents(self, event: Committed) -> list[Intent]:
+        charge = Intent(
+            ("charge", event.op_id),
+            run=partial(self._request_payment, event.op_id),
+            idempotent=False,
+            not_performed=ConnectionError,
+            permanent=PermissionError,
+        )
+        return [charge]
+
+    def recover(self) -> journal.Settled:
+        return self.j.recover("collect", intents=self.intents, start="beginning", on_uncertain="continue")
+
+    def fail(self, *ids: str, failure: type[Exception] = TimeoutError, customer: str = "ann") -> None:
+        """Submit invoices while the provider fails. By default, their charges become uncertain."""
+        self.submit(*ids, customer=customer)
+        self.failure = failure
+        # A call stops at the first charge that times out, and only the next call marks that charge as uncertain.
+        for _ in range(len(ids) + 1):
+            self.recover()
+        self.failure = None
+
+    def duplicate(self, invoice_id: str) -> Key:
+        """Make the charge of a new invoice a known duplicate, and return its key."""
+        self.fail(invoice_id)
+        key = ("charge", invoice_id)
+        self.admin.resolve(key, NotPerformed("not found"), resend=True, actor="ben", reason="asked")
+        self.recover()
+        report_success_late(self.j, key, b'"ch-late"')
+        return key
+
+    def _request_payment(self, invoice_id: str) -> object:
+        if self.failure:
+            raise self.failure(f"the provider is down (invoice {invoice_id})")
+        self.charges.append(invoice_id)
+        return self.result or f"ch-{len(self.charges)}"
 
 
 def handler_of(app: App, **options: Any) -> Any:
@@ -238,6 +318,15 @@ def report_success_late(j: Journal, key: Any, proof: bytes) -> None:
     intent = read_events(j._store, state)[-1].record
     late = replace(intent, phase=LATE, via=VIA_RUN, reason="accepted", proof=proof)
     j._run(write for write in [Write(records=[late])])
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
+def invoices(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Invoices]:
+    """Provide the service on each store, and verify the journal afterwards."""
+    location = tmp_path / "invoices" if request.param == "lmdb" else request.getfixturevalue("empty_postgres_journal")
+    with contextlib.closing(Invoices(location)) as service:
+        yield service
+        assert list(service.j.verify()) == []
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
