@@ -11,22 +11,53 @@ To move the shop to another store, call `stop()`, copy the journal, and call `st
 
 import os
 import time
+from datetime import timedelta
 
+import journal
 from docs.examples.shop.providers import Providers
-from tests.support.examples import Example
-from tests.support.workers import SharedClock
+from tests.support.threads import wait_until
+from tests.support.workers import TIMEOUT_SECONDS, SharedClock, Workers
 
 
-class Shop(Example):
-    """The shop, on a clock that moves only when the test advances it."""
+class Shop(Workers):
+    """The shop, on a clock that the test can advance.
+
+    Attributes:
+        journal: A handle without event types on the shop's journal.
+    """
 
     providers: Providers
 
     def __init__(self, location: str | os.PathLike[str], workers: int = 2) -> None:
-        super().__init__("docs.examples.shop.shop", location, workers, SharedClock(time.time_ns(), is_running=False))
+        super().__init__("docs.examples.shop.shop", location, workers, SharedClock(time.time_ns(), is_running=True))
         self.providers = Providers(self._on_event)
+
+    def start(self, location: str | os.PathLike[str]) -> None:
+        self.journal = journal.open(location, clock=self.clock)  # This creates the journal, which the shop does not.
+        super().start(location)
+
+    def stop(self) -> None:
+        super().stop()
+        self.journal.close()
 
     def order(self, order_id: str, customer: str = "good") -> None:
         """Place an order for the customer "good", "declined" or "poison"."""
         body = {"id": order_id, "customer": f"cus_{customer}", "email": "ann@example.org", "cents": 1200}
         self.post("/orders", json=body)
+
+    def wait_until_idle(self) -> None:
+        """Wait until the stored events have settled, except for the orders of "poison", whose charges keep failing."""
+        for event in list(self.journal.read()):
+            if event.data.get("customer") != "cus_poison":
+                self.journal.wait_for_cursor("orders", event.position, TIMEOUT_SECONDS, only=True)
+
+    def advance(self, duration: timedelta) -> None:
+        """Advance the clock once the shop is idle, so that no request outlasts its grace period."""
+        self.wait_until_idle()
+        self.clock.advance(duration)
+
+    def finish(self) -> None:
+        """Advance the clock until all reminders are due, and wait for them."""
+        self.advance(timedelta(days=3))
+        wait_until(lambda: not list(self.journal.timers()))
+        self.wait_until_idle()

@@ -1,9 +1,11 @@
-"""An event-sourced bank: two commands, two reactions and a read model."""
+"""An event-sourced bank: two commands, a consumer and a read model."""
 
 import smtplib
 import sqlite3
-from contextlib import closing
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import asynccontextmanager, closing
 from email.message import EmailMessage
+from functools import partial
 from os import environ
 from typing import Annotated
 
@@ -12,19 +14,23 @@ from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field, NonNegativeInt
 
-from journal import App, Committed, Reducer, Refused, Transaction
-from journal.contrib import smtp
+import journal
+from journal import (
+    AsyncJournal,
+    Committed,
+    Intent,
+    Reducer,
+    Refused,
+    Transaction,
+)
+from journal.contrib import smtp, sql
 from journal.errors import (
-    EffectFailedError,
     IdentityConflictError,
     InvalidCursorError,
     SequenceConflictError,
 )
 
 accounts = Reducer(Account, evolve, Account, prefix="account-", events=Event)
-app = App(
-    environ.get("JOURNAL_URL", "bank.journal"), create=False, state=accounts
-)
 
 # Commands
 
@@ -66,38 +72,33 @@ def move_money(tx: Transaction, transfer: Transfer) -> None:
     tx.append(target, Credited(transfer.cents, transfer.source))
 
 
-# Reactions
+# Mail
 
 
-@app.effect(
-    match=["address"],
-    permanent=(smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError),
-    on_uncertain="continue",
-)
-def mail(address: str, subject: str, text: str) -> str:
+def mails(event: Committed[Event]) -> Iterator[Intent]:
+    match event.data:
+        case Opened(email=address):
+            name = event.stream.removeprefix(accounts.prefix)
+            text = "Your account is open."
+            yield mail(event, address, f"Welcome {name}", text)
+        case Debited(cents, target, receipt_to):
+            text = f"You sent {-cents} cents to {target}."
+            yield mail(event, receipt_to, f"Receipt {event.op_id}", text)
+
+
+def mail(event: Committed, address: str, subject: str, text: str) -> Intent:
     message = EmailMessage()
     message["From"] = "bank@example.org"
     message["To"] = address
     message["Subject"] = subject
     message.set_content(text)
-    return smtp.send(
-        lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message
-    )
-
-
-@app.reaction(Opened, permanent=EffectFailedError)
-def welcome(event: Committed[Opened]) -> None:
-    name = event.stream.removeprefix(accounts.prefix)
-    mail(event.data.email, f"Welcome {name}", "Your account is open.")
-
-
-@app.reaction(Debited, permanent=EffectFailedError)
-def receipt(event: Committed[Debited]) -> None:
-    debit = event.data
-    mail(
-        debit.receipt_to,
-        f"Receipt {event.op_id}",
-        f"You sent {-debit.cents} cents to {debit.target}.",
+    open_smtp = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=30)
+    return Intent(
+        event.effect_key("mail"),
+        run=partial(smtp.send, open_smtp, message),
+        idempotent=False,
+        permanent=(smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError),
+        on_uncertain="continue",
     )
 
 
@@ -116,20 +117,41 @@ def connect() -> sqlite3.Connection:
     )
 
 
-@app.read_model(connect, reset=TABLES)
-def statements(db: sqlite3.Connection, event: Committed[Event]) -> None:
+def add_line(db: sqlite3.Connection, event: Committed[Event]) -> None:
     line = (event.stream, event.position, event.op_id, event.data.cents)
     db.execute("INSERT INTO lines VALUES (?, ?, ?, ?)", line)
 
 
+statements = sql.ReadModel("statements", connect, add_line, reset=TABLES)
+
 # HTTP
 
-api = FastAPI(lifespan=app.lifespan)
+
+@asynccontextmanager
+async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
+    location = environ.get("JOURNAL_URL", "bank.journal")
+    async with (
+        journal.open_async(location, create=False, state=accounts) as j,
+        j.consumer(
+            "mails",
+            intents=mails,
+            start="beginning",
+            concurrency=8,
+            stop_process=True,
+        ),
+        statements.running(j, stop_process=True),
+    ):
+        api.state.journal = j
+        yield
+
+
+api = FastAPI(lifespan=lifespan)
 
 
 @api.post("/accounts")
 async def post_account(customer: Customer) -> dict[str, int]:
-    (opened,) = await app.journal_async.execute(
+    j: AsyncJournal = api.state.journal
+    (opened,) = await j.execute(
         open_account, customer, key=f"open:{customer.name}"
     )
     return {"position": opened.position}
@@ -137,15 +159,17 @@ async def post_account(customer: Customer) -> dict[str, int]:
 
 @api.post("/transfers")
 async def post_transfer(transfer: Transfer) -> dict[str, int]:
+    j: AsyncJournal = api.state.journal
     # With authentication, put the user's ID in front of the key.
-    _, credited = await app.journal_async.execute(
-        move_money, transfer, key=transfer.id
-    )
+    _, credited = await j.execute(move_money, transfer, key=transfer.id)
     return {"position": credited.position}
 
 
 async def wait_for_statements(position: NonNegativeInt | None = None) -> None:
-    await statements.wait_async(position)
+    j: AsyncJournal = api.state.journal
+    if position is None:
+        position = await j.head()
+    await j.wait_for_cursor("statements", position, timeout=30)
 
 
 @api.get("/statements/{name}", dependencies=[Depends(wait_for_statements)])

@@ -1,4 +1,4 @@
-# Set APP_IMAGE to an image with your code and effect-journal[cli,postgres].
+# Set SHOP_IMAGE to an image with your code and effect-journal[cli,postgres].
 # The passwords must be URL-safe.
 services:
   db:
@@ -14,7 +14,7 @@ services:
     restart: unless-stopped
 
   migrate:
-    image: ${APP_IMAGE:?}
+    image: ${SHOP_IMAGE:?}
     command: [journal, store, migrate, "postgresql://postgres@db/shop"]
     environment:
       PGPASSWORD: ${ADMIN_PASSWORD:?}
@@ -30,7 +30,7 @@ services:
       - >-
         --command=DO 'BEGIN CREATE ROLE shop LOGIN;
         EXCEPTION WHEN duplicate_object THEN END'
-      - --command=ALTER ROLE shop PASSWORD '${APP_PASSWORD:?}'
+      - --command=ALTER ROLE shop PASSWORD '${SHOP_PASSWORD:?}'
       - --command=CALL journal.grant_access('shop', 'writer')
     environment:
       PGPASSWORD: ${ADMIN_PASSWORD:?}
@@ -38,14 +38,14 @@ services:
       migrate: {condition: service_completed_successfully}
 
   worker:
-    image: ${APP_IMAGE:?}
-    command: [journal, worker, "shop:app"]
+    image: ${SHOP_IMAGE:?}
+    command: [python, worker.py]  # your script that runs the consumers
     environment:
       JOURNAL_URL: postgresql://shop@db/shop
-      PGPASSWORD: ${APP_PASSWORD:?}
+      PGPASSWORD: ${SHOP_PASSWORD:?}
     deploy:
-      replicas: 3
-    stop_grace_period: 40s  # longer than the worker's shutdown timeout
+      replicas: 2  # One runs each consumer, and the other stands by.
+    stop_grace_period: 40s  # longer than your slowest effect
     restart: unless-stopped
     depends_on:
       grant: {condition: service_completed_successfully}

@@ -1,17 +1,21 @@
+"""A shop in one file: a charge, a receipt, and a reminder three days later."""
+
 import smtplib
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import asynccontextmanager
 from datetime import timedelta
 from email import message_from_string
+from functools import partial
 from os import environ
 
 import stripe
 from fastapi import FastAPI
 from pydantic import BaseModel
 
-from journal import App, EffectFailedError, NotPerformed
+import journal
+from journal import Committed, Intent, Journal, NotPerformed
 from journal.contrib import smtp
 
-app = App(environ.get("JOURNAL_URL", "shop.journal"), create=False)
-api = FastAPI(lifespan=app.lifespan)
 stripe.api_key = environ["STRIPE_KEY"]
 stripe.api_base = environ["STRIPE_URL"]
 stripe.max_network_retries = 0
@@ -24,11 +28,29 @@ class Order(BaseModel):
     cents: int
 
 
-@app.effect(
-    match=["order"],
-    permanent=stripe.CardError,
-    not_performed=stripe.InvalidRequestError,
-)
+class ReminderDue(BaseModel):
+    order: Order
+
+
+def intents(j: Journal, event: Committed) -> Iterator[Intent]:
+    match event.data:
+        case Order() as order:
+            yield Intent(
+                event.effect_key("charge"),
+                run=partial(charge, order),
+                reconcile=partial(find_charge, order),
+                not_performed=stripe.InvalidRequestError,
+                permanent=stripe.CardError,
+                on_permanent_failure=lambda _: [mail(event, order, "declined")],
+            )
+            yield mail(event, order, "receipt")
+            reminder = ReminderDue(order=order)
+            delay = timedelta(days=3)
+            j.schedule(event.stream, reminder, op_id="reminder", after=delay)
+        case ReminderDue(order=order):
+            yield mail(event, order, "reminder")
+
+
 def charge(order: Order) -> str:
     return stripe.Charge.create(
         customer=order.customer,
@@ -38,7 +60,6 @@ def charge(order: Order) -> str:
     ).id
 
 
-@charge.reconcile
 def find_charge(order: Order) -> str:
     for found in stripe.Charge.list(customer=order.customer).auto_paging_iter():
         if found.description == order.id and found.status != "failed":
@@ -46,25 +67,40 @@ def find_charge(order: Order) -> str:
     raise NotPerformed("Stripe has no such charge")
 
 
-@app.effect(on_uncertain="continue")
-def mail(order: Order, kind: str) -> None:
+def mail(event: Committed, order: Order, kind: str) -> Intent:
     message = message_from_string(f"Subject: {kind}\n\n{order.id}")
     message["From"] = "shop@example.org"
     message["To"] = order.email
-    smtp.send(lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
+    connect = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=30)
+    return Intent(
+        event.effect_key(kind),
+        run=partial(smtp.send, connect, message),
+        idempotent=False,
+        on_uncertain="continue",
+    )
 
 
-@app.handler
-def fulfil(order: Order) -> None:
-    try:
-        charge(order)
-    except EffectFailedError:
-        return mail(order, "declined")
-    mail(order, "receipt")
-    app.sleep("before-reminder", timedelta(days=3))
-    return mail(order, "reminder")
+@asynccontextmanager
+async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
+    location = environ.get("JOURNAL_URL", "shop.journal")
+    with (
+        journal.open(location, create=False, events=Order | ReminderDue) as j,
+        j.consumer(
+            "orders",
+            intents=partial(intents, j),
+            start="beginning",
+            concurrency=8,
+            stop_process=True,
+        ),
+    ):
+        api.state.journal = j
+        yield
+
+
+api = FastAPI(lifespan=lifespan)
 
 
 @api.post("/orders", status_code=202)
-def place(order: Order) -> str:
-    return fulfil.submit(order, id=order.id).info().status
+def place(order: Order) -> None:
+    j: Journal = api.state.journal
+    j.append(f"order-{order.id}", order, op_id="placed")

@@ -1,10 +1,9 @@
-"""The bank example, started as its page describes. tests/faults/bank runs it with faults."""
+"""The bank example, started with its `run.py`. tests/faults/bank runs it with faults."""
 
 import os
 import re
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import httpx
@@ -16,6 +15,12 @@ from tests.support.postgres import free_port
 from tests.support.threads import wait_until
 
 STATEMENT = {"balance": 500, "lines": [["open:bob", 100], ["rent", 400]]}
+REBUILD = """
+import bank, journal
+
+with journal.open("bank.journal", state=bank.accounts) as j:
+    bank.statements.rebuild(j)
+"""
 
 
 def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path) -> None:
@@ -53,19 +58,20 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
 
 
 def rebuild(directory: Path) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "journal", "rebuild", "bank:app", "statements"]
+    command = [sys.executable, "-c", REBUILD]
     environment = os.environ | {"PYTHONPATH": str(ROOT / "docs/examples/bank")}
     return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
 
 
 def check_refused_mails_fail(directory: Path) -> None:
-    refused = {"account-cat/1/open:cat", "account-cat/1/tip"}
-    with closing(journal.App(directory / "bank.journal")) as app:
-        wait_until(lambda: {job.id for job in app.jobs(status="failed")} == refused)
+    refused = {("account-cat", 1, op_id, "mail") for op_id in ("open:cat", "tip")}
+    with journal.open(directory / "bank.journal") as j:
+        wait_until(lambda: {record.key for record in j.effects(phase="failed")} == refused)
 
 
 def check_rebuild_is_refused_after_compaction(client: httpx.Client, directory: Path) -> None:
     with journal.open(directory / "bank.journal") as j:
+        j.wait_for_cursor("mails", j.head(), timeout=60)
         j.compact("account-ann", next(j.read(stream="account-ann")).position, past_state=True)
 
     refusal = rebuild(directory)
