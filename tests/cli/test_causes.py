@@ -1,10 +1,7 @@
 """The commands that `status` prints select one cause each, and work as they are printed."""
 
-import contextlib
 import re
 import shlex
-import time
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 
@@ -14,9 +11,8 @@ from typer.testing import CliRunner
 import journal
 from journal.admin import Admin
 from journal.cli.app import app as cli
-from journal.testing import ManualClock
-from tests.support.checkout import Checkout
-from tests.support.cli import not_found, run, run_json
+from tests.support.checkout import DECLINED, Checkout
+from tests.support.cli import not_found, printed_command, run, run_json
 
 
 def paste(path: Path, cause: str, command: str, answers: str = "") -> str:
@@ -32,39 +28,52 @@ def fail(text: str) -> None:
     raise OSError(text)
 
 
+def fail_events(j: journal.Journal, errors: dict[str, str], *, is_permanent: bool = False) -> None:
+    """Append an event for each ID in `errors`, whose effect raises an error with the given text."""
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        send = partial(fail, event.data)
+        permanent = OSError if is_permanent else ()
+        return [journal.Intent(event.effect_key("send"), run=send, idempotent=False, permanent=permanent)]
+
+    j.append_all("orders", list(errors.items()))
+    for _ in range(len(errors) + 1):
+        j.recover("sender", intents=intents, on_uncertain="continue")
+
+
 @pytest.mark.slow
 def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: Path) -> None:
     shop = Checkout(tmp_path)
-    with contextlib.closing(shop.app):
-        shop.cause_incident()
-        with pytest.raises(ValueError, match="needs the outcome NotPerformed"):
-            Admin(shop.app.journal).resolve_all("charge", [], journal.Uncertain(), failed=True, actor="a", reason="r")
-    failed = ["resolve", shop.location, "--all", "--name", "charge", "--failed", "--reason", "new key"]
-    assert "several causes" in run(*failed, "--not-performed", "refused").stderr
-    assert "several causes" in run(*failed, "--error", "HTTP", "--not-performed", "refused").stderr
+    shop.cause_incident()
+    with journal.open(shop.location) as j, pytest.raises(ValueError, match="needs the outcome NotPerformed"):
+        Admin(j).resolve_all(None, [], journal.Uncertain(), failed=True, actor="a", reason="r")
+    failed = ["resolve", shop.location, "--all", "--failed", "--reason", "new key"]
+    resend = [*failed, "--not-performed", "refused", "--resend"]
+    assert "several causes" in run(*resend, "--error", "HTTP").stderr
     assert "no other outcome" in run(*failed, "--error", "401", "--accepted", "null").stderr
 
-    assert "resolved 20 effects" in run(*failed, "--error", "401", "--not-performed", "refused").stdout
-    with contextlib.closing(Checkout(tmp_path).app) as with_old_key:
-        with_old_key.recover()
+    assert "resolved 20 effects" in run(*resend, "--error", "401").stdout
+    with journal.open(shop.location) as j:
+        with_old_key = Checkout(tmp_path)
+        with_old_key.recover(j)
 
-    paste(shop.location, "connection refused", "resolve", "no\nnot in the log\n" * 3)
+    paste(shop.location, "connection refused", "resolve", "no\nnot in the log\ny\n" * 3)
     paste(shop.location, "was interrupted", "resolve", "yes\nin the log\nnull\n")
-    assert "resolved 20 effects" in paste(shop.location, "HTTP 401", "resolve")
-    paste(shop.location, "HTTP 402", "cancel")
-    with contextlib.closing(shop.app):
-        shop.assert_cleared()
+    assert "resolved 20 effects" in run(*resend, "--error", "401").stdout
+    for order in DECLINED:
+        shown = run("show", shop.location, f'["{order}",1,"{order}","charge"]').stdout
+        assert run(*printed_command(shown, "skip")).exit_code == 0
+    shop.assert_cleared()
 
 
 @pytest.mark.parametrize(
     "cause,other", [("reset", "reset after sending"), ("HTTP 503", "HTTP 504"), ("code=20003", "code=21211")]
 )
 def test_printed_command_spares_a_similar_cause(tmp_path: Path, cause: str, other: str) -> None:
-    with contextlib.closing(journal.App(tmp_path)) as app:
-        app.handler(name="send")(app.effect(fail)).submit_all([("1", cause), ("2", cause), ("3", other)])
-        app.recover()
+    with journal.open(tmp_path) as j:
+        fail_events(j, {"1": cause, "2": cause, "3": other})
 
-    paste(tmp_path, f"2 calls of fail\n    OSError: {cause}\n", "resolve", "no\nchecked\n" * 3)
+    paste(tmp_path, f"    OSError: {cause}\n", "resolve", "yes\nchecked\nnull\n" * 3)
 
     assert [each["op_id"] for each in run_json("resolve", tmp_path, "--dry-run")] == ["3"]
     assert other in run("resolve", tmp_path, "--dry-run").stdout
@@ -99,42 +108,12 @@ def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it()
         assert Admin(j).status().uncertain == 1
 
 
-def test_commands_for_a_schedule_from_the_future_work_as_printed(tmp_path: Path) -> None:
-    clock = ManualClock()
-    clock.advance((time.time_ns() - clock.now) / 1e9 - 86_400)
-    with contextlib.closing(journal.App(tmp_path, clock=clock)) as app:
-
-        @app.schedule("@daily", name="-ann's backup", missed="all", overlap=True)
-        def back_up(_at: datetime) -> None:
-            pass
-
-        @app.schedule("@daily", name="-ann's report", overlap=False)
-        def report(_at: datetime) -> None:
-            app.sleep("later", 60)
-
-        app.recover()
-        clock.advance(4 * 86_400)
-        app.recover()
-
-    paste(tmp_path, "ahead of the clock", "resume")
-    paste(tmp_path, "from the future", "cancel")
-
-    assert run("status", tmp_path).exit_code == 0
-
-
 @pytest.mark.parametrize("text", ["refused ({}1)", "refused [{}001]", "ACH return R0{}", "550 5.{}.1", "result: {}"])
 def test_errors_with_different_codes_are_different_causes(text: str) -> None:
-    with contextlib.closing(journal.App(":memory:")) as app:
-        send = app.effect(fail)
+    with journal.open(":memory:") as j:
+        fail_events(j, {"a": text.format(1), "b": text.format(1), "c": text.format(7)})
 
-        @app.handler
-        def order(digit: int) -> None:
-            send(text.format(digit))
-
-        order.submit_all([("a", 1), ("b", 1), ("c", 7)])
-        app.recover()
-
-        assert len({effect.group for effect in Admin(app.journal).attention()}) == 2
+        assert len({effect.group for effect in Admin(j).attention()}) == 2
 
 
 @pytest.mark.parametrize(
@@ -147,16 +126,9 @@ def test_errors_with_different_codes_are_different_causes(text: str) -> None:
         ("cannot pay {code}.50", 1),
     ],
 )
-def test_lone_number_is_a_code_unless_it_is_the_id_of_the_job(text: str, groups: int) -> None:
-    with contextlib.closing(journal.App(":memory:")) as app:
-        charge = app.effect(permanent=OSError)(fail)
+def test_lone_number_is_a_code_unlike_an_id_a_time_or_an_amount(text: str, groups: int) -> None:
+    errors = {"ann": text.format(id="ann", code=51), "bob": text.format(id="bob", code=43)}
+    with journal.open(":memory:") as j:
+        fail_events(j, errors, is_permanent=True)
 
-        @app.handler
-        def order(error: str) -> None:
-            charge(error)
-
-        order.submit(text.format(id=17, code=51), id="17")
-        order.submit(text.format(id=18, code=43), id="18")
-        app.recover()
-
-        assert len(Admin(app.journal).failures()) == groups
+        assert len({effect.group for effect in Admin(j).attention(failed=True)}) == groups

@@ -153,13 +153,6 @@ def test_restart_with_both_volumes_missing_creates_no_journal() -> None:
     journal.open(SHOP, mirror=MIRROR).close()
 
 
-def test_override_creates_its_journal_even_with_a_mirror() -> None:
-    with journal.App("production", create=False).override(SHOP, mirror=MIRROR) as app:
-        app.journal.append("orders", "book", op_id="1")
-
-    assert orders() == ["book"]
-
-
 def test_original_that_returns_after_a_takeover_can_neither_write_nor_stop_the_mirror() -> None:
     sell("book")
     unmount(SHOP)

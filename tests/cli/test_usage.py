@@ -61,13 +61,10 @@ def test_unknown_command_never_suggests_a_destructive_one() -> None:
     assert "erase" not in result.stderr
 
 
-def test_help_lists_the_commands_of_jobs_last() -> None:
+def test_help_lists_pause_and_resume_among_the_actions() -> None:
     text = run("--help").stdout
-    before, last_panel = text.split("Jobs of an App")
 
-    listed = re.findall(r"^\W (\w+)  ", last_panel, re.MULTILINE)
-    assert listed == ["jobs", "cancel", "deliver", "worker", "check", "rebuild", "retire"]
-    assert before.index(" Act ") < before.index(" pause ") < before.index(" resume ") < before.index(" Maintain ")
+    assert text.index(" Act ") < text.index(" pause ") < text.index(" resume ") < text.index(" Maintain ")
 
 
 def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,7 +79,7 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(
     "line, advice",
     [
-        ("audit --app shop:app --since 1h", "follow `journal audit` with one of: providers, logs"),
+        ("audit --since 1h", "follow `journal audit` with one of: providers, logs"),
         ("audit PATH service.log", "follow `journal audit` with one of: providers, logs"),
         ("store", "follow `journal store` with one of: backup, restore"),
     ],

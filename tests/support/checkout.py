@@ -3,9 +3,12 @@
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import journal
+from journal import Committed, Intent, Journal
+from journal.admin import Admin
 
 REFUSED = [f"refused-{number}" for number in range(3)]
 EXPIRED = [f"expired-{number}" for number in range(20)]
@@ -18,61 +21,67 @@ class Checkout:
 
     def __init__(self, directory: Path) -> None:
         self.location = directory / "my shop"
-        self.app = journal.App(self.location)
         self.is_broken = True
         self._records = directory / "provider.txt"
 
-        @self.app.effect
-        def stock(action: str, order: str) -> None:
-            self._record(f"{action} {order}")
+    def cause_incident(self) -> None:
+        """Let every charge go wrong, and then repair the network and the API key."""
+        with journal.open(self.location) as j:
+            j.append("killed", {}, op_id="killed")
+            command = [sys.executable, "-m", __name__, str(self.location.parent)]
+            assert subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode == 9
+            for order in ORDERS:
+                j.append(order, {}, op_id=order)
+                self.recover(j)
+        self.is_broken = False
 
-        @self.app.effect(permanent=PermissionError)
-        def charge(order: str) -> None:
-            if self.is_broken and order in REFUSED:
-                raise OSError("connection refused")
-            if self.is_broken and order in (*EXPIRED, "released"):
-                raise PermissionError(f"HTTP 401 for {order}")
-            self._record(f"charge {order}")
-            if order in DECLINED:
-                raise PermissionError(f"HTTP 402 for {order}")
-            if self.is_broken:
-                os._exit(9)
+    def recover(self, j: Journal) -> None:
+        j.recover("buy", intents=self._intents, on_uncertain="continue")
 
-        @self.app.handler
-        def buy(order: str) -> None:
-            stock("reserve", order)
-            try:
-                charge(order)
-            except journal.EffectFailedError:
-                if order == "released":
-                    stock("release", order)
-                raise
+    def assert_cleared(self) -> None:
+        """Check that each card reached the provider once, except that of the order whose stock was released."""
+        with journal.open(self.location) as j:
+            self.recover(j)
+            assert Admin(j).attention() == Admin(j).attention(failed=True) == []
+        charged = [*REFUSED, *EXPIRED, *DECLINED, "killed"]
+        expected = [f"{action} {order}" for action in ("reserve", "charge") for order in charged]
+        records = self._records.read_text().splitlines()
+        assert sorted(records) == sorted([*expected, "reserve released", "release released"])
 
-        self.buy = buy
+    def _intents(self, event: Committed) -> list[Intent]:
+        order = event.op_id
+
+        def change_stock(action: str) -> Intent:
+            return Intent(event.effect_key(action), run=partial(self._record, f"{action} {order}"), idempotent=False)
+
+        def release(_failure: object) -> list[Intent]:
+            return [change_stock("release")]
+
+        charge = Intent(
+            event.effect_key("charge"),
+            run=partial(self._charge, order),
+            idempotent=False,
+            permanent=PermissionError,
+            on_permanent_failure=release if order == "released" else None,
+        )
+        return [change_stock("reserve"), charge]
+
+    def _charge(self, order: str) -> None:
+        if self.is_broken and order in REFUSED:
+            raise OSError("connection refused")
+        if self.is_broken and order in (*EXPIRED, "released"):
+            raise PermissionError(f"HTTP 401 for {order}")
+        self._record(f"charge {order}")
+        if order in DECLINED:
+            raise PermissionError(f"HTTP 402 for {order}")
+        if self.is_broken:
+            os._exit(9)
 
     def _record(self, line: str) -> None:
         with self._records.open("a") as file:
             print(line, file=file)
 
-    def cause_incident(self) -> None:
-        """Park every order, and then repair the network and the API key."""
-        self.buy.submit("killed", id="killed")
-        command = [sys.executable, "-m", __name__, str(self.location.parent)]
-        assert subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode == 9
-        self.buy.submit_all((order, order) for order in ORDERS)
-        self.app.recover()
-        self.is_broken = False
-
-    def assert_cleared(self) -> None:
-        """Check that each card reached the provider once, except that of the order whose stock was released."""
-        self.app.recover()
-        paid = [*REFUSED, *EXPIRED, "killed"]
-        expected = [f"{action} {order}" for action in ("reserve", "charge") for order in paid + DECLINED]
-        records = self._records.read_text().splitlines()
-        assert sorted(records) == sorted([*expected, "reserve released", "release released"])
-        assert {job.id for job in self.app.jobs(status="completed")} == set(paid)
-        assert [job.id for job in self.app.jobs(status="parked")] == ["released"]
-
 
 if __name__ == "__main__":
-    Checkout(Path(sys.argv[1])).app.recover()
+    shop = Checkout(Path(sys.argv[1]))
+    shop.recover(journal.open(shop.location))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import shlex
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,8 @@ COMMANDS: dict[str, Any] = {
     if command not in GROUPS.values()
 }
 """The parser of each command that is not a group, by its full name."""
+
+Command = Callable[..., Result]
 
 TUPLE_LIKE_KEY = '["mail",1]'
 

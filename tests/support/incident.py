@@ -1,8 +1,6 @@
 """A service whose provider can fail, for the tests of handling an incident with `Admin`, the commands and the UI."""
 
 import contextlib
-import subprocess
-import sys
 import threading
 from collections.abc import Collection, Iterator
 from datetime import datetime
@@ -200,59 +198,35 @@ class Collector:
 
 
 class Outage:
-    """A bank has answered 503 to 100 transfers, and a mailer 504 to 24 mails. A real HTTP server plays both.
+    """A mailer, played by a real HTTP server, has answered 504 to 24 mails and now works again.
 
-    The jobs `pay-0` to `pay-99` of `pay` are parked at the idempotent effect `transfer`. The jobs `remind-0` to
-    `remind-23` of `remind` are parked at `mail`, which is uncertain. Both providers work again. Use it in a `with`
-    block.
+    The mails are uncertain, and their consumer has continued past them. Use this class in a `with` block.
 
     Args:
         lost: The invoices whose mails the mailer dropped. It delivered the others before it answered 504.
 
     Attributes:
-        transfers: The invoice of each transfer that the bank has made. It ignores a repeated idempotency key.
         mails: The invoice of each mail that was delivered.
     """
 
-    TRANSFERS, MAILS = 100, 24
+    INVOICES = range(1000, 1024)
 
-    def __init__(self, location: Any, lost: Collection[int] = ()) -> None:
-        self.location, self.lost = location, lost
-        self.app = App(location)
-        self.transfers: list[int] = []
+    def __init__(self, location: Path, lost: Collection[int] = ()) -> None:
+        self.location = location
         self.mails: list[int] = []
-        self._keys: set[str] = set()
+        self._lost = lost
         self._is_down = True
         self._stack = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
         import httpx
 
-        from journal.contrib import http
-
-        client = self._stack.enter_context(httpx.Client(base_url=self._serve(), trust_env=False))
-        self._stack.callback(self.app.close)
-
-        @self.app.effect(idempotent="forever", retry=Retry(1))
-        def transfer(invoice: int) -> None:
-            http.send(client, client.build_request("POST", f"/transfers/{invoice}"))
-
-        @self.app.effect(grace=0)
-        def mail(invoice: int) -> None:
-            http.send(client, client.build_request("POST", f"/mails/{invoice}"))
-
-        @self.app.handler
-        def pay(invoice: int) -> str:
-            transfer(invoice)
-            return "paid"
-
-        @self.app.handler
-        def remind(invoice: int) -> None:
-            mail(invoice)
-
-        pay.submit_all((f"pay-{number}", number) for number in range(self.TRANSFERS))
-        remind.submit_all((f"remind-{number}", number) for number in range(self.MAILS))
-        self.app.recover()
+        self._client = self._stack.enter_context(httpx.Client(base_url=self._serve(), trust_env=False, timeout=60))
+        with journal.open(self.location) as j:
+            for invoice in self.INVOICES:
+                j.append("reminders", invoice, op_id=f"remind-{invoice}")
+                self._recover(j)
+            self._recover(j)
         self._is_down = False
         return self
 
@@ -260,55 +234,45 @@ class Outage:
         self._stack.close()
 
     def assert_cleared(self) -> None:
-        """Run the jobs, and check that no operator is needed and that each transfer and mail happened once."""
-        self.app.recover()
-        assert not Admin(self.app.journal).status().needs_operator
-        assert sorted(self.transfers) == list(range(self.TRANSFERS))
-        assert sorted(self.mails) == list(range(self.MAILS))
+        """Run the consumer, and check that no operator is needed and that each mail was delivered once."""
+        with journal.open(self.location) as j:
+            self._recover(j)
+            assert not Admin(j).status().needs_operator
+        assert sorted(self.mails) == list(self.INVOICES)
 
-    def _answer(self, kind: str, invoice: int, key: str) -> int:
-        if kind == "mails":
-            if not (self._is_down and invoice in self.lost):
-                self.mails.append(invoice)
-            return 504 if self._is_down else 200
-        if self._is_down:
-            return 503
-        if key not in self._keys:
-            self._keys.add(key)
-            self.transfers.append(invoice)
-        return 200
+    def _recover(self, j: Journal) -> None:
+        j.recover("remind", intents=self._intents, on_uncertain="continue")
+
+    def _intents(self, event: Committed) -> list[Intent]:
+        from journal.contrib import http
+
+        def mail() -> None:
+            http.send(self._client, self._client.build_request("POST", f"/mails/{event.data}"))
+
+        return [Intent(event.effect_key("mail"), run=mail, idempotent=False, grace=0)]
+
+    def _answer(self, invoice: int) -> int:
+        is_dropped = self._is_down and invoice in self._lost
+        if not is_dropped:
+            self.mails.append(invoice)
+        return 504 if self._is_down else 200
 
     def _serve(self) -> str:
         answer = self._answer
 
         class Provider(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                _, kind, invoice = self.path.split("/")
-                self.send_response(answer(kind, int(invoice), self.headers["Idempotency-Key"]))
+                self.send_response(answer(int(self.path.removeprefix("/mails/"))))
                 self.send_header("Content-Length", "0")
                 self.end_headers()
 
             def log_message(self, *_: Any) -> None:
                 pass
 
-        class Server(ThreadingHTTPServer):
-            request_queue_size = 128
-
-        server = self._stack.enter_context(Server(("127.0.0.1", 0), Provider))
+        server = self._stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Provider))
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         self._stack.callback(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}"
-
-
-def abandon_job(path: Path) -> None:
-    """Let a process die in the middle of job `a` of the handler `work`."""
-    script = """
-import os, sys, journal
-app = journal.App(sys.argv[1])
-app.handler(name="work")(lambda _: os._exit(9)).submit(1, id="a")
-app.recover()
-"""
-    assert subprocess.run([sys.executable, "-c", script, path], check=False).returncode == 9
 
 
 def report_success_late(j: Journal, key: Any, proof: bytes) -> None:

@@ -10,12 +10,11 @@ from unittest import mock
 import pytest
 from starlette.testclient import TestClient
 
-from journal import Accepted, Intent, NotPerformed
-from journal.admin import Admin
+from journal import Intent, NotPerformed
 from journal.cli.app import app
 from journal.ui import create_app
 from tests.support.refusals import DeclinedError
-from tests.support.restores import Placed, Shop, deny
+from tests.support.restores import JournalShop, Placed, deny
 from tests.support.stubs import Stub
 
 
@@ -25,29 +24,29 @@ class Screen(io.StringIO):
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Iterator[Shop]:
+def shop(tmp_path: Path) -> Iterator[JournalShop]:
     with contextlib.ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
+        shop = JournalShop(tmp_path, stack, [tmp_path / "restored"])
         shop.j.append("orders", Placed(), op_id="7")
         yield shop
 
 
-def charge(shop: Shop, *responses: object, lookup: Stub | None = None, idempotent: int = False) -> None:
+def charge(shop: JournalShop, *responses: object, lookup: Stub | None = None, idempotent: int = False) -> None:
     for response in responses:
         intent = Intent("k", Stub(response), lookup, idempotent=idempotent, permanent=DeclinedError, grace=10)
         shop.j.recover("payments", intents=Stub([intent]))
 
 
-def time_out(shop: Shop) -> None:
+def time_out(shop: JournalShop) -> None:
     charge(shop, TimeoutError())
     shop.clock.advance(60)
 
 
-def refuse_retry(shop: Shop, lookup: Stub | None) -> None:
+def refuse_retry(shop: JournalShop, lookup: Stub | None) -> None:
     charge(shop, TimeoutError(), DeclinedError(), DeclinedError(), lookup=lookup, idempotent=3_600)
 
 
-def lose_charge(shop: Shop, response: object, lookup: Stub | None = None) -> None:
+def lose_charge(shop: JournalShop, response: object, lookup: Stub | None = None) -> None:
     shop.back_up()
     charge(shop, response)
     shop.restore()
@@ -56,36 +55,19 @@ def lose_charge(shop: Shop, response: object, lookup: Stub | None = None) -> Non
     charge(shop, "again", lookup=lookup)
 
 
-def deny_charge(shop: Shop) -> None:
+def deny_charge(shop: JournalShop) -> None:
     charge(shop, TimeoutError(), "again")
     shop.clock.advance(60)
     deny(shop)
 
 
-def leave_refusal_unanswered(shop: Shop) -> None:
+def leave_refusal_unanswered(shop: JournalShop) -> None:
     refuse_retry(shop, Stub(None))
     shop.clock.advance(60)
     refuse_retry(shop, Stub(None))
 
 
-def accept_wrong_result(shop: Shop) -> None:
-    @shop.app.effect(key=lambda: "k", idempotent=False)
-    def pay() -> int:
-        raise TimeoutError
-
-    @shop.app.handler
-    def order(_number: int) -> None:
-        pay()
-
-    order.submit(7, id="7")
-    shop.app.recover()
-    admin = Admin(shop.j)
-    (effect,) = admin.attention()
-    admin.resolve("k", Accepted("text"), actor="ann", reason="r", expected_position=effect.record.position)
-    shop.app.recover()
-
-
-def output_of(shop: Shop, command: str, *arguments: str) -> str:
+def output_of(shop: JournalShop, command: str, *arguments: str) -> str:
     """Run a command on the shop's open journal, and return its output as one line."""
     screen = Screen()
     with (
@@ -97,7 +79,7 @@ def output_of(shop: Shop, command: str, *arguments: str) -> str:
     return " ".join(f"{output.getvalue()} {screen.getvalue()}".split())
 
 
-def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
+def assert_agreement(shop: JournalShop, state: str, *, is_in_status: bool) -> None:
     with TestClient(create_app(shop.j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
         heading = site.get('/effect?key="k"').text.partition('id="heading"')[2]
     status, effects, show = output_of(shop, "status"), output_of(shop, "effects"), output_of(shop, "show", "k")
@@ -131,16 +113,15 @@ def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
         ("found-after-restore", lambda shop: lose_charge(shop, NotPerformed("no"), Stub("ch_1")), True),
         ("result-lost", lambda shop: lose_charge(shop, "ch_1"), True),
         ("result-rejected", lambda shop: charge(shop, object()), True),
-        ("wrong-result", accept_wrong_result, True),
     ],
 )
 def test_state_has_one_name_and_one_advice(
-    shop: Shop, state: str, reach: Callable[[Shop], object], is_in_status: bool
+    shop: JournalShop, state: str, reach: Callable[[JournalShop], object], is_in_status: bool
 ) -> None:
     reach(shop)
 
     assert_agreement(shop, state, is_in_status=is_in_status)
 
 
-def test_running_effect_has_one_name_and_one_advice(shop: Shop) -> None:
+def test_running_effect_has_one_name_and_one_advice(shop: JournalShop) -> None:
     shop.j.effect("k", run=lambda: assert_agreement(shop, "running", is_in_status=False), reconcile=Stub(None))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import csv
 import gzip
 import io
@@ -27,6 +26,7 @@ from uvicorn.logging import DefaultFormatter
 import journal
 from journal.admin import Admin
 from tests.support.cli import audit_findings, fill, not_found, run
+from tests.support.threads import wait_until
 
 
 def standard(file: io.StringIO, formatter: logging.Formatter) -> logging.Logger:
@@ -148,14 +148,14 @@ def test_any_text_passes_and_is_not_taken_for_a_line(
 @pytest.mark.parametrize("shape", LOGGERS)
 def test_traceback_is_not_taken_for_a_line(tmp_path: Path, shape: str) -> None:
     file = io.StringIO()
-    with contextlib.closing(journal.App(tmp_path / "journal", logger=LOGGERS[shape](file))) as app:
 
-        @app.handler
-        def fulfil(text: str) -> None:
-            raise OSError(text)
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        raise OSError(event.data)
 
-        fulfil.submit("\n".join(FORGED).replace("<ID>", app.journal.journal_id), id="7")
-        app.recover()
+    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+        j.append("orders", "\n".join(FORGED).replace("<ID>", j.journal_id), op_id="7")
+        with j.consumer("fulfil", intents=intents, start="beginning"):
+            wait_until(lambda: "OSError" in file.getvalue())
 
     assert "Traceback" in file.getvalue()
     assert_intact(tmp_path, lines_of(file))
@@ -230,48 +230,6 @@ def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, sha
         with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
             j.confirm_restored(logs=[log])
             assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
-
-
-@pytest.mark.parametrize("shape", LOGGERS)
-def test_job_and_family_survive_each_format(tmp_path: Path, shape: str) -> None:
-    file = io.StringIO()
-    app = journal.App(tmp_path / "journal", logger=LOGGERS[shape](file))
-    is_restored = False
-
-    @app.effect(once_per=lambda what: what)  # Only the other fields name the job.
-    def send(what: str) -> None:
-        pass
-
-    @app.handler
-    def child(name: str) -> None:
-        send(f"{name} refund" if is_restored else f"{name} parcel")
-
-    @app.handler
-    def order(name: str) -> None:
-        if is_restored:
-            send("refund")
-        else:
-            child.submit(name, id=name)
-
-    @app.handler
-    def batch(name: str) -> None:
-        child.submit(name, id=name)
-
-    with contextlib.closing(app):
-        app.journal.backup(tmp_path / "backup")
-        order.submit("same family", id="same family")
-        child.submit("same job", id="same job")
-        app.recover()
-        log = tmp_path / "log"
-        log.write_text(file.getvalue(), encoding="utf-8")
-        is_restored = True
-        with app.override(tmp_path / "backup"):
-            app.journal.confirm_restored(logs=[log])
-            order.submit("same family", id="same family")
-            batch.submit("same job", id="batch")  # Its child had another family.
-            app.recover()
-            held = {job.id: job.reason for job in app.jobs(status="parked")}
-            assert held == {"same family": "diverged", "same job": "diverged"}
 
 
 CONTROL_KEYS: list[Any] = [

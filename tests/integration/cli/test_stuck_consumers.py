@@ -273,28 +273,6 @@ def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_
         assert status_of(j).reason == "resolved"
 
 
-def test_printed_command_continues_a_job_whose_result_cannot_be_stored(tmp_path: Path) -> None:
-    app = journal.App(tmp_path)
-    charge = Stub(object())
-
-    @app.effect
-    def fee() -> None:
-        return charge()  # type: ignore[no-any-return]  # the mistake under test
-
-    @app.handler
-    def bill() -> None:
-        fee()
-
-    bill.submit(id="7")
-    assert app.recover().parked == 1
-    app.close()
-
-    run_printed_resolve(tmp_path)
-
-    assert (app.recover().completed, charge.count) == (1, 1)
-    app.close()
-
-
 def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:
     def status(*options: str, exit_code: int) -> str:
         return terminal.execute(["status", str(tmp_path), *options], exit_code)

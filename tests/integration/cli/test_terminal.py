@@ -11,8 +11,7 @@ import subprocess
 import sys
 import termios
 from collections.abc import Iterator
-from contextlib import closing, redirect_stderr, redirect_stdout, suppress
-from dataclasses import dataclass
+from contextlib import redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
@@ -24,7 +23,6 @@ from typer import Abort
 
 import journal
 from journal.cli.app import app
-from journal.cli.common import format_time
 from journal.cli.progress import progress
 from tests.support import cli
 
@@ -270,91 +268,68 @@ def test_resolve_refuses_a_running_effect_before_prompting(tmp_path: Path) -> No
 
 STREAM = "order:0b8e4c1a-7d52-4f36-9a10-5c3e2f6d8b47"
 EVENT_ID = "with space " + "f" * 21
-JOB_ID = f"{STREAM}/1/{EVENT_ID}"
-
-
-@dataclass
-class Booked:
-    guest: str
+LONG_TEXT = "[bold]503\x1b[2J\nforged " + "利用できません " * 25 + "last-word"
 
 
 @pytest.fixture
-def reacted(tmp_path: Path) -> Path:
-    """Return a journal in which the reaction `confirm` is parked, and `notify` waits for a retry."""
-    service = journal.App(tmp_path / "journal", events=Booked)
+def stuck(tmp_path: Path) -> Path:
+    """Return a journal whose consumer has stopped at an uncertain mail with a long and hostile error."""
 
-    @service.effect
-    def mail(guest: str) -> None:
-        raise ConnectionError("[bold]503\x1b[2J\nforged " + "利用できません " * 25 + "last-word")
+    def mail() -> None:
+        raise ConnectionError(LONG_TEXT)
 
-    @service.effect(idempotent="forever", retry=journal.Retry(initial=3000))
-    def push() -> None:
-        raise ConnectionError("503")
-
-    @service.reaction(Booked)
-    def confirm(event: journal.Committed[Booked]) -> None:
-        mail(event.data.guest)
-
-    @service.reaction(Booked)
-    def notify(event: journal.Committed[Booked]) -> None:
-        push()
-
-    with closing(service):
-        service.journal.append(STREAM, Booked("山田"), op_id=EVENT_ID)
-        service.recover()
+    with journal.open(tmp_path / "journal") as j:
+        j.append(STREAM, {"guest": "山田"}, op_id=EVENT_ID)
+        for _ in range(2):
+            j.recover("confirm", intents=lambda _: [journal.Intent(("mail", "山田"), run=mail, idempotent=False)])
     return tmp_path / "journal"
 
 
 @pytest.mark.parametrize(
-    "command, columns", [("jobs", 80), ("jobs", 100), ("jobs", 160), ("effects", 80), ("status", 100), ("show", 100)]
+    "line, columns",
+    [
+        ("resolve --dry-run", 80),
+        ("resolve --dry-run", 100),
+        ("resolve --dry-run", 160),
+        ("effects", 80),
+        ("status", 100),
+        ("""show '["mail","山田"]'""", 100),
+    ],
 )
-def test_output_fits_the_window_with_whole_ids(terminal: Terminal, reacted: Path, command: str, columns: int) -> None:
-    arguments = [JOB_ID, "--handler=confirm"] if command == "show" else []
+def test_output_fits_the_window_with_whole_ids(terminal: Terminal, stuck: Path, line: str, columns: int) -> None:
+    command, *arguments = shlex.split(line)
 
-    output = terminal.run(command, reacted, *arguments, columns=columns)
+    output = terminal.run(command, stuck, *arguments, columns=columns)
 
-    tables = output.partition("Traceback")[0]
-    lines = [line for line in tables.splitlines() if not line.startswith("    journal ")]
-    assert max(map(cell_len, lines)) <= columns
-    assert JOB_ID in output
-
-
-def test_narrow_window_splits_no_id_or_command(terminal: Terminal, reacted: Path) -> None:
-    (command,) = [line for line in cli.run("status", reacted).stdout.splitlines() if "journal resolve" in line]
-
-    assert command in terminal.run("status", reacted, columns=5).splitlines()
-    assert JOB_ID in terminal.run("jobs", reacted, columns=5)
+    # An operator copies commands and IDs, so their lines are never wrapped.
+    lines = [each for each in output.splitlines() if str(stuck) not in each and STREAM not in each]
+    assert [each for each in lines if cell_len(each) > columns] == []
+    assert EVENT_ID in output
 
 
-def test_error_is_escaped_and_shortened_only_in_a_list_on_a_terminal(terminal: Terminal, reacted: Path) -> None:
-    listed = terminal.run("jobs", reacted)
-    shown = terminal.run("show", reacted, JOB_ID, "--handler=confirm")
+def test_narrow_window_splits_no_id_or_command(terminal: Terminal, stuck: Path) -> None:
+    commands = {line for line in cli.run("status", stuck).stdout.splitlines() if "journal resolve" in line}
+
+    assert commands
+    assert commands <= set(terminal.run("status", stuck, columns=5).splitlines())
+    assert EVENT_ID in terminal.run("effects", stuck, columns=5)
+
+
+def test_error_is_escaped_and_shown_in_full(terminal: Terminal, stuck: Path) -> None:
+    for output in (terminal.run("status", stuck), terminal.run("resolve", stuck, "--dry-run")):
+        assert r"[bold]503\u001b[2J\nforged" in output
+        assert "last-word" in output
+
+
+def test_reason_is_escaped_and_shortened_only_in_a_list_on_a_terminal(terminal: Terminal, stuck: Path) -> None:
+    cli.run("resolve", stuck, EVENT_ID, "--uncertain", "--reason", LONG_TEXT)
+
+    listed = terminal.run("effects", stuck)
 
     assert r"[bold]503\u001b[2J\nforged" in listed
     assert "…" in listed
     assert "last-word" not in listed
-    assert "last-word" in shown.partition("event:")[0]
-    assert "last-word" in cli.run("jobs", reacted).stdout
-
-
-def test_show_labels_the_event_of_a_reaction(terminal: Terminal, reacted: Path) -> None:
-    output = terminal.run("show", reacted, JOB_ID, "--handler=notify")
-
-    assert 'event: {"guest":"山田"}' in output
-    assert f"stream: {STREAM}" in output
-    assert output.count("山田") == 1
-
-
-def test_retry_reports_the_selected_jobs_that_wait_for_a_retry(terminal: Terminal, reacted: Path) -> None:
-    def retry(*arguments: str) -> str:
-        return terminal.run("retry", reacted, *arguments, "--reason=back")
-
-    (job,) = cli.run_json("jobs", reacted, "--handler=notify")
-    due = format_time(job["due_at"])
-
-    assert f"1 job waiting for an automatic retry, due by {due}" in retry("--all", "--handler=notify")
-    assert f"waiting for an automatic retry at {due}" in retry(JOB_ID, "--handler=notify")
-    assert "waiting" not in retry("--all", "--handler=confirm")
+    assert "last-word" in cli.run("effects", stuck).stdout
 
 
 def test_effects_prints_pages_only_on_a_terminal(terminal: Terminal, path: Path) -> None:

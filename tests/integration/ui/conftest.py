@@ -1,11 +1,12 @@
-import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from journal import App, Retry
+import journal
+from journal import Journal
+from tests.integration.ui.support import order
 from tests.support.browser import chromium, find_chromium
 
 
@@ -29,25 +30,13 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
 
 
 @pytest.fixture
-def app(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[App]:
-    """Yield an app in which job `sent` is completed, and jobs `lost` and `poison` are parked."""
+def orders(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Journal]:
+    """Yield a journal in which the mail for `sent` is accepted, and the mail for `lost` is uncertain.
+
+    The consumer "fulfil" has stopped at a third event, `poison`, whose mail has failed.
+    """
     is_postgres = "postgres_url" in request.fixturenames
     location = request.getfixturevalue("postgres_url") if is_postgres else tmp_path / "journal"
-    with contextlib.closing(App(location)) as app:
-
-        @app.effect(once_per=lambda address: address)
-        def mail(address: str) -> str:
-            if address.startswith("lost"):
-                raise TimeoutError("no answer")
-            return "message-1"
-
-        @app.handler(retry=Retry(attempts=1))
-        def fulfil(order: dict[str, str]) -> str:
-            return mail(order["to"])
-
-        for name in ("sent", "lost"):
-            fulfil.submit({"to": f"{name}@example.org"}, id=name)
-        fulfil.submit({}, id="poison")
-        app.journal.append_all("orders", [(name, {"to": f"{name}@example.org"}) for name in ("sent", "lost", "new")])
-        app.recover()
-        yield app
+    with journal.open(location) as j:
+        order(j, "sent", "lost", "poison")
+        yield j

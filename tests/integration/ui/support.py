@@ -6,7 +6,7 @@ from typing import Any
 import httpx
 from starlette.routing import Mount, Router
 
-from journal import App, Journal
+from journal import Committed, Intent, Journal, NotPerformed
 from journal.ui import create_app
 from tests.support.browser import serve
 
@@ -15,16 +15,13 @@ JARGON = re.compile("stalled|unresolved|unfinished|intent|proof", re.IGNORECASE)
 HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=alert(1)>{{7*7}}/../?&#%\u202e" + "W" * 60
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
-POISON = "job?handler=fulfil&id=poison"
+POISON = "consumer?name=fulfil"
+PAUSE = "pause?kind=consumer&name=fulfil"
 ACTION_PATHS = (
-    "job",
-    "jobs",
-    "bulk",
     "effect",
     "effects",
     "duplicate",
     "pause",
-    "schedule",
     "restore",
     "consumer",
     "skipped",
@@ -34,35 +31,45 @@ ACTION_PATHS = (
 )
 PAGES = {
     "": "lost@example.org",
-    "jobs?status=parked&handler=fulfil&id=": "poison",
-    "job?handler=fulfil&id=sent": "message-1",
-    POISON: "KeyError",
-    "effects?name=mail": "lost@example.org",
+    "effects": "lost@example.org",
     "effects?all=1": "sent@example.org",
+    "effects?duplicates=1": "No known duplicates",
     LOST: "TimeoutError: no answer",
     "search?q=LOST@": "lost@example.org",
+    "search?q=timeouterr": "lost@example.org",
     "search?q=mail": "sent@example.org",
-    "search?q=poison": "KeyError",
-    "search?q=keyerr": "poison",
-    "jobs?prefix=se": "sent",
-    "bulk?action=retry": "Left out: 1 job with an uncertain effect",
-    "effects?duplicates=1": "No known duplicates",
+    "search?q=poison": "id=poison",
     "streams?prefix=or": "3 events",
     "stream?name=orders": "sent@example.org",
     "stream?name=orders&id=lost": "lost@example.org",
-    "consumers": "No consumers",
-    "handlers": "fulfil",
-    "pause?kind=effect&name=mail": "Pause this effect",
-    "limits": "No limits",
-    "schedules": "No schedules",
-    "workers": "No workers",
+    "consumers": "fulfil",
+    POISON: "no such mailbox",
+    PAUSE: "Pause this consumer",
     "restore": "No restore is waiting",
 }
-"""Text that each page shows for the `app` fixture."""
+"""Text that each page shows for the `orders` fixture."""
+
+
+def order(j: Journal, *names: str) -> None:
+    """Append an order for each name, and run the consumer "fulfil". The name says what happens to the order's mail."""
+
+    def intents(event: Committed) -> list[Intent]:
+        def mail() -> str:
+            if event.op_id.startswith("lost"):
+                raise TimeoutError("no answer")
+            if event.op_id == "poison":
+                raise NotPerformed("no such mailbox")
+            return "message-1"
+
+        return [Intent(("mail", event.data["to"]), run=mail, idempotent=False)]
+
+    for name in names:
+        j.append("orders", {"to": f"{name}@example.org"}, op_id=name)
+        j.recover("fulfil", intents=intents, on_uncertain="continue")
 
 
 @contextlib.contextmanager
-def mounted(source: App | Journal, actor: str = "ana", **options: Any) -> Iterator[httpx.Client]:
+def mounted(source: Journal, actor: str = "ana", **options: Any) -> Iterator[httpx.Client]:
     """Serve the UI under a prefix, and yield a client that sends same-origin requests."""
     options.setdefault("authorize", lambda _request: actor)
     with (

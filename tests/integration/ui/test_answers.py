@@ -4,7 +4,6 @@ import html
 import json
 import re
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,12 +12,12 @@ from playwright.sync_api import Page, expect
 from starlette.testclient import TestClient
 
 import journal
-from journal import Accepted, Committed, Intent, NotPerformed
+from journal import Accepted, Committed, Intent
 from journal.admin import Admin
 from journal.ui import create_app
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
-from tests.support.mailer import BY, Mailer
+from tests.support.mailer import BY
 from tests.support.payouts import Payouts
 
 ANSWERS = {
@@ -39,7 +38,6 @@ SENT_BY_CONSUMER = {
     "gone": set(),
 }
 """For each state of an event, the answers after which its effect is sent."""
-SENT_BY_APP = {"parked": EITHER, "woken": EITHER, "continued": {"resend"}, "completed": {"resend"}}
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.slow(nightly=True))])
@@ -123,25 +121,6 @@ def test_consumer_sends_what_the_label_says(location: Path | str, state: str, an
     run(*answer_command(location, key, answer))
     with journal.open(location) as j:
         assert Payouts(j).recover() == []
-
-
-@pytest.mark.parametrize("answer", ANSWERS)
-@pytest.mark.parametrize("state", SENT_BY_APP)
-def test_app_sends_what_the_label_says(location: Path | str, state: str, answer: str) -> None:
-    name = "letter" if state in ("parked", "woken") else "mail"
-    later_calls = ["quote:ann", "wait:reply"] if state == "continued" else []
-    mailer = Mailer(location)
-    with closing(mailer.app):
-        mailer.run("order", f"{name}:ann", *later_calls, failure=TimeoutError)
-        if state == "woken":
-            mailer.admin.resolve((name, "ann"), NotPerformed("checked"), **BY)
-
-    promise = answer_twice(location, (name, "ann"), answer)
-
-    mailer = Mailer(location)
-    with closing(mailer.app):
-        mailer.recover(after=600)
-    assert len(mailer.attempts) == ("will be sent" in promise) == (answer in SENT_BY_APP[state])
 
 
 def test_later_events_are_shown_before_a_resend(location: Path | str) -> None:

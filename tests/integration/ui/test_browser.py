@@ -2,15 +2,15 @@
 
 import contextlib
 import json
-import re
 import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import httpx
 import pytest
@@ -18,14 +18,14 @@ from playwright.sync_api import Error, Page, expect
 from starlette.responses import HTMLResponse
 from starlette.routing import Route, Router
 
-from journal import App, Retry, Uncertain
+import journal
+from journal import Accepted, Committed, Intent, Journal, NotPerformed, Uncertain
 from journal.admin import Admin
-from journal.testing import ManualClock
-from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
+from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, PAUSE, mounted, order
 from tests.support.browser import serve
-from tests.support.checkout import Checkout
+from tests.support.checkout import DECLINED, Checkout
 from tests.support.cli import json_logger, run
-from tests.support.incident import Outage
+from tests.support.incident import Invoices, report_success_late
 from tests.support.receipts import Receipts
 from tests.support.shop import Shop
 from tests.support.volumes import Volume
@@ -69,7 +69,7 @@ def test_mail_lost_in_a_crash_is_resent_and_arrives_once(page: Page, shop: Shop,
         assert shop.providers.mails == [("order-7", "reminder")]
 
         page.goto(link)
-        page.locator(".row").get_by_role("link", name="mail(").click()
+        page.locator(".row").get_by_role("link", name="receipt").click()
         expect(page.locator("#records")).to_contain_text("ann@example.org")
         page.get_by_label("It did not happen: resend").check()
         page.get_by_label("Reason").fill("not in the mail log")
@@ -108,7 +108,7 @@ def test_logs_pass_the_audit_after_an_effect_is_resolved(
     assert receipts.done == ["mail slow", "ship slow"]
 
 
-def test_command_requires_its_token_and_does_not_leak_it(page: Page, app: App, tmp_path: Path) -> None:
+def test_command_requires_its_token_and_does_not_leak_it(page: Page, orders: Journal, tmp_path: Path) -> None:
     sent = []
     page.on("request", lambda request: sent.append((request.url, request.headers)))
     with journal_ui(tmp_path / "journal") as link:
@@ -134,15 +134,15 @@ def test_command_requires_its_token_and_does_not_leak_it(page: Page, app: App, t
 
 
 @pytest.mark.parametrize("draft", ["", "half a sent"])
-def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, app: App, draft: str) -> None:
+def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, orders: Journal, draft: str) -> None:
     page.clock.install()
     reason = page.get_by_label("Reason")
-    with mounted(app, allow_writes=True) as client:
+    with mounted(orders, allow_writes=True) as client:
         page.goto(f"{client.base_url}{LOST}")
         if draft:
             reason.fill(draft)
-        Admin(app.journal).resolve(LOST_KEY, Uncertain(), actor="ben", reason="asked the provider")
-        head = app.journal.head()
+        Admin(orders).resolve(LOST_KEY, Uncertain(), actor="ben", reason="asked the provider")
+        head = orders.head()
         page.clock.run_for(3_000)
 
         expect(page.locator(".timeline")).to_contain_text("asked the provider")
@@ -154,73 +154,66 @@ def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, a
         reason.press("Enter")
         expect(page.locator(".form-error")).to_contain_text("out of date")
         expect(reason).to_have_value("not sent")
-        assert app.journal.head() == head
+        assert orders.head() == head
     page.clock.fast_forward(LONGEST_PAUSE_MS)
     expect(page.locator("#offline")).to_be_visible()
 
 
-def test_page_on_another_port_cannot_frame_the_site_or_submit_a_form(page: Page, app: App) -> None:
-    head = app.journal.head()
-    with mounted(app, allow_writes=True) as client:
+def test_page_on_another_port_cannot_frame_the_site_or_submit_a_form(page: Page, orders: Journal) -> None:
+    head = orders.head()
+    with mounted(orders, allow_writes=True) as client:
         attack = HTMLResponse(f"""<iframe src='{client.base_url}'></iframe>
             <form method=post action='{client.base_url}{LOST}'>
             <input name=action value=resend><input name=reason value=x>
-            <input name=position value={app.journal.history(LOST_KEY)[-1].position}><button>Win</button>""")
+            <input name=position value={orders.history(LOST_KEY)[-1].position}><button>Win</button>""")
         with serve(Router([Route("/", attack)])) as url:
             page.goto(url)
             assert page.frames[1].url.startswith("chrome-error:")
             page.get_by_role("button").click()
             expect(page.locator("#message")).to_contain_text("did not come from a page of this site")
-    assert app.journal.head() == head
+    assert orders.head() == head
 
 
 def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tmp_path: Path) -> None:
-    app, paths = App(tmp_path / "<img data-evil>"), iter([True, False])
+    errors = {
+        "uncertain": TimeoutError,
+        "duplicate": TimeoutError,
+        "permanent": PermissionError,
+        "skipped": NotPerformed,
+        "failed": NotPerformed,
+    }
+    by: dict[str, Any] = {"actor": HOSTILE, "reason": HOSTILE}
 
-    @app.effect(name=HOSTILE, limit=app.limit(HOSTILE, rate=(9, 60)))
-    def mail(order: dict[str, str]) -> str:
-        if order["case"] == "uncertain":
-            raise TimeoutError(HOSTILE)
-        return HOSTILE
+    def intents(event: Committed) -> list[Intent]:
+        def mail() -> str:
+            if error := errors.get(event.data["case"]):
+                raise error(HOSTILE)
+            return HOSTILE
 
-    step = app.step(name=f"step{HOSTILE}")(lambda: HOSTILE)
-    other = app.effect(name=f"other{HOSTILE}")(lambda order: HOSTILE)
+        return [Intent(event.op_id, run=mail, idempotent=False, permanent=PermissionError)]
 
-    @app.handler(name=HOSTILE, retry=Retry(attempts=1), labels=lambda _: {HOSTILE: HOSTILE})
-    def fulfil(order: dict[str, str]) -> str:
-        if order["case"] == "parked":
-            raise ValueError(HOSTILE)
-        if order["case"] == "diverged":
-            (mail if next(paths, False) else other)(order)
-        app.wait_for(HOSTILE)
-        return f"{step()}{mail(order)}"
-
-    @app.schedule("0 2 1 1 *", name=f"nightly{HOSTILE}")
-    def nightly(at: datetime) -> None:
-        fulfil.submit({"case": "child"}, id=f"child{HOSTILE}").result()
-
-    with contextlib.closing(app):
-        admin, by = Admin(app.journal), {"actor": HOSTILE, "reason": HOSTILE}
-        for case in ("uncertain", "completed", "parked", "diverged", "cancelled"):
-            fulfil.submit({HOSTILE: HOSTILE, "case": case}, id=case + HOSTILE)
-        nightly.submit(datetime.now(UTC), id=HOSTILE)
-        app.recover()
-        for case in ("uncertain", "completed", "diverged"):
-            admin.deliver(HOSTILE, case + HOSTILE, HOSTILE, HOSTILE, actor=HOSTILE, reason=HOSTILE)
-        admin.cancel(HOSTILE, f"cancelled{HOSTILE}", actor=HOSTILE, reason=HOSTILE)
-        app.journal.run_effect(HOSTILE, lambda: HOSTILE)
-        app.recover()
-        admin.pause("effect", HOSTILE, **by)
+    with journal.open(tmp_path / "<img data-evil>") as j:
+        admin = Admin(j)
+        for case in list(errors):
+            data = {HOSTILE: HOSTILE, "case": case}
+            event = j.append(HOSTILE, data, op_id=case + HOSTILE, actor=HOSTILE, metadata={"note": HOSTILE})
+            j.recover(HOSTILE, intents=intents, on_uncertain="continue")
+            if case == "duplicate":
+                del errors[case]
+                admin.resolve(event.op_id, NotPerformed(HOSTILE), **by)
+            if case == "skipped":
+                admin.skip_event(HOSTILE, event.position, **by)
+        report_success_late(j, f"duplicate{HOSTILE}", json.dumps(f"late{HOSTILE}").encode())
+        admin.pause("consumer", HOSTILE, **by)
         page.set_viewport_size({"width": 360, "height": 700})
-        with app.worker(), mounted(app, HOSTILE, allow_writes=True) as client:
-            reflected = [("search", "q"), ("effects", "name"), ("", "done"), ("", "skipped")]
-            reflected += [("jobs", name) for name in ("id", "prefix", "error", "label")]
-            rejected = [("jobs", "status"), ("jobs", "group"), ("bulk", "action"), ("schedule", "name")]
-            codes = {f"{path}?{httpx.QueryParams({name: HOSTILE})}": 200 for path, name in reflected}
-            codes |= {f"{path}?{httpx.QueryParams({name: HOSTILE})}": 400 for path, name in rejected}
-            codes[f"schedule?{httpx.QueryParams(name=HOSTILE)}"] = 404
-            codes[f"bulk?{httpx.QueryParams(action='cancel', error=HOSTILE)}"] = 200
-            urls = [*codes, "jobs", "effects", "effects?all=1", "handlers", "limits", "schedules", "workers"]
+        with mounted(j, HOSTILE, allow_writes=True) as client:
+            hostile = quote(HOSTILE, safe="")
+            codes = {f"effect?key={hostile}": 400, f"consumer?name=x{hostile}": 404, f"stream?name=x{hostile}": 404}
+            reflected = ["search?q", "effects?group", "streams?prefix", "?done", "?skipped"]
+            urls = [*codes, *(f"{field}={hostile}" for field in reflected)]
+            urls += ["effects", "effects?all=1", "effects?failed=1", "effects?duplicates=1", "consumers"]
+            urls.append(f"consumer?name={hostile}&stream={hostile}")
+            urls.append(f"repair?name={hostile}&stream={hostile}&action=dismiss-stream")
             seen = ""
             for url in urls:
                 response = page.goto(f"{client.base_url}{url}")
@@ -233,48 +226,24 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 )
                 assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
                 seen += text
-                links = {link.removeprefix(str(client.base_url)) for link in links if "status=" not in link}
+                links = {link.removeprefix(str(client.base_url)) for link in links}
                 urls.extend(links - set(urls))
             visited = Counter(url.partition("?")[0] for url in urls)
-            assert (visited["job"], visited["effect"], visited["pause"], visited["schedule"]) == (7, 4, 4, 2)
+            assert (visited["effect"], visited["pause"]) == (6, 1)
             assert JARGON.findall(seen) == []
-            for title in (
-                "Resolve selected",
-                "Retry selected",
-                "Where the replay diverged",
-                "Children",
-                "Waits for",
-                "Retry 1 job",
-            ):
+            for title in ("Send selected again", "Known duplicate", "Skipped events", "Record outcome"):
                 assert title in seen
-            page.goto(f"{client.base_url}effects")
-            submit_selection(page, "Resolve selected", choice="They did not happen: resend")
+            page.goto(f"{client.base_url}effects?failed=1")
+            resend_all(page)
             expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
-            page.goto(f"{client.base_url}jobs?{httpx.QueryParams(handler=HOSTILE, id=f'parked{HOSTILE}')}")
-            submit_selection(page, "Cancel selected")
-            expect(page.get_by_role("status")).to_contain_text("Cancelled 1 job.")
             with pytest.raises(Error, match="Content Security Policy"):
                 page.add_script_tag(content="alert(1)")
 
 
-def test_live_update_keeps_a_traceback_open_or_closed(page: Page, app: App) -> None:
+def test_slow_page_is_refreshed_less_often(page: Page, orders: Journal) -> None:
     page.clock.install()
-    with mounted(app) as client:
-        page.goto(f"{client.base_url}{POISON}")
-        page.locator(".call-row > summary").click()
-        expect(page.locator(".traceback pre")).to_be_hidden()
-        Admin(app.journal).cancel("fulfil", "poison", actor="ben", reason="gave up")
-        page.clock.run_for(3_000)
-
-        expect(page.locator(".timeline")).to_contain_text("gave up")
-        expect(page.locator(".timeline")).to_be_visible()
-        expect(page.locator(".traceback pre")).to_be_hidden()
-
-
-def test_slow_page_is_refreshed_less_often(page: Page, app: App) -> None:
-    page.clock.install()
-    with mounted(app) as client:
-        page.goto(f"{client.base_url}jobs")
+    with mounted(orders) as client:
+        page.goto(f"{client.base_url}effects?all=1")
         # Count the requests, and hold each one until `respond` is called.
         page.evaluate("""() => {
             const send = fetch;
@@ -285,10 +254,10 @@ def test_slow_page_is_refreshed_less_often(page: Page, app: App) -> None:
                 return send(url);
             };
         }""")
-        Admin(app.journal).retry("fulfil", "poison", actor="ben", reason="fixed")
+        Admin(orders).resolve(LOST_KEY, Accepted(None), actor="ben", reason="found")
         page.clock.run_for(13_000)
         page.evaluate("respond()")
-        expect(page.locator("tr", has_text="poison")).to_contain_text("pending")
+        expect(page.locator("tr", has_text="lost@")).to_contain_text("accepted")
 
         page.clock.run_for(30_000)
         assert page.evaluate("requests") == 1
@@ -296,95 +265,109 @@ def test_slow_page_is_refreshed_less_often(page: Page, app: App) -> None:
         assert page.evaluate("requests") == 2
 
 
-def test_job_list_is_updated_until_a_row_is_checked(page: Page, app: App) -> None:
+@pytest.mark.parametrize("invoices", ["lmdb"], indirect=True)
+def test_list_that_changes_keeps_its_selection(page: Page, invoices: Invoices) -> None:
     page.clock.install()
-    admin = Admin(app.journal)
-    with mounted(app, allow_writes=True) as client:
-        page.goto(f"{client.base_url}jobs")
-        admin.retry("fulfil", "poison", actor="ben", reason="fixed")
-        page.clock.run_for(3_000)
-        expect(page.locator("tr", has_text="poison")).to_contain_text("pending")
-
+    invoices.fail("in-1", failure=PermissionError)
+    with mounted(invoices.j, allow_writes=True) as client:
+        page.goto(f"{client.base_url}effects?failed=1")
         page.get_by_label("Select all").check()
-        page.get_by_label("Reason").fill("obsolete")
-        page.get_by_label("Reason").press("Enter")  # This must not choose the first button, which retries.
-        app.recover()
+        page.get_by_label("Reason").fill("new API key")
+        invoices.fail("in-2", failure=PermissionError)
         page.clock.fast_forward(LONGEST_PAUSE_MS)
         expect(page.locator(".stale")).to_be_visible()
-        page.get_by_role("button", name="Cancel selected").click()
+        page.get_by_role("button", name="Send selected again").click()
 
-        expect(page.get_by_role("status")).to_contain_text("Cancelled 1 job. Skipped 1 job")
-    assert {job.id: job.status for job in app.jobs()} == {"sent": "completed", "lost": "cancelled", "poison": "parked"}
+        expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+    invoices.recover()
+    assert invoices.charges == ["in-1"]
 
 
-def submit_selection(page: Page, button: str, choice: str | None = None) -> None:
+def resend_all(page: Page) -> None:
     page.get_by_label("Select all").check()
-    if choice:
-        page.get_by_label(choice).check()
     page.get_by_label("Reason").fill("ticket 12")
-    page.get_by_role("button", name=button).click()
+    page.get_by_role("button", name="Send selected again").click()
+
+
+def record_outcome(page: Page, choice: str, result: str | None = None) -> None:
+    page.get_by_label(choice).check()
+    if result is not None:
+        page.get_by_label("Result as JSON").fill(result)
+    page.get_by_label("Reason").fill("ticket 12")
+    page.get_by_role("button", name="Record outcome").click()
+    expect(page.get_by_role("status")).to_contain_text("The effect was")
 
 
 @pytest.mark.parametrize(
     "page", [DESKTOP, DESKTOP | {"java_script_enabled": False}], indirect=True, ids=["js", "no-js"]
 )
-def test_outage_is_cleared_with_two_forms(page: Page, tmp_path: Path) -> None:
+@pytest.mark.parametrize("invoices", ["lmdb"], indirect=True)
+def test_outage_is_cleared_with_two_forms(page: Page, invoices: Invoices) -> None:
     posts = []
     page.on("request", lambda request: posts.append(request.url) if request.method == "POST" else None)
-    with Outage(tmp_path, lost=range(24)) as outage, mounted(outage.app, allow_writes=True) as client:
-        page.goto(f"{client.base_url}jobs")
+    refused = [f"in-{number}" for number in range(24)]
+    invoices.fail(*refused, failure=PermissionError)
+    invoices.fail("lost")
+    with mounted(invoices.j, allow_writes=True) as client:
+        page.goto(f"{client.base_url}effects?all=1")
         expect(page.locator("tbody tr").nth(14)).to_be_in_viewport(ratio=1)
 
-        page.goto(str(client.base_url))
-        expect(page.locator("#navigation .count")).to_have_text(["100 to review", "24 to review"])
-        expect(page.locator("#attention .row")).to_contain_text([re.compile("100 jobs.*503", re.DOTALL), "24 calls"])
-        page.get_by_role("link", name="Retry", exact=True).click()
-        page.get_by_label("Reason").fill("the bank is back")
-        page.get_by_role("button", name="Retry 100 jobs").click()
-        page.get_by_role("link", name="Resolve", exact=True).click()
-        expect(page.locator("tr", has_text="mail(invoice=7)")).to_contain_text("remind remind-7")
-        submit_selection(page, "Resolve selected", choice="They did not happen: resend")
-
+        page.goto(f"{client.base_url}effects?failed=1")
+        resend_all(page)
         expect(page.get_by_role("status")).to_contain_text("Resolved 24 effects.")
-        outage.assert_cleared()
+
+        expect(page.locator("#navigation .count").first).to_have_text("1 to review")
+        page.get_by_role("link", name="Resolve", exact=True).click()
+        page.get_by_role("link", name='["charge","lost"]').click()
+        record_outcome(page, "It did not happen: resend")
+    invoices.recover()
+    assert invoices.charges == [*refused, "lost"]
     assert len(posts) == 2
 
 
 def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tmp_path: Path) -> None:
     shop = Checkout(tmp_path)
-    with contextlib.closing(shop.app), mounted(shop.app, allow_writes=True) as client:
+    shop.cause_incident()
+    with journal.open(shop.location) as j, mounted(j, allow_writes=True) as client:
 
-        def open_group(cause: str, link: str) -> None:
+        def open_first_effect(cause: str, *, count: int) -> None:
             page.goto(str(client.base_url))
-            page.locator("#attention .row", has_text=cause).get_by_role("link", name=link, exact=True).click()
+            page.locator("#attention .row", has_text=cause).get_by_role("link", name="Resolve", exact=True).click()
+            expect(page.locator("td.call")).to_have_count(count)
+            page.locator("td.call a").first.click()
 
-        shop.cause_incident()
-        open_group("connection refused", "Resolve")
-        submit_selection(page, "Resolve selected", choice="They did not happen: resend")
-        expect(page.get_by_role("status")).to_contain_text("Resolved 3 effects.")
+        for count in (3, 2, 1):
+            open_first_effect("connection refused", count=count)
+            record_outcome(page, "It did not happen: resend")
 
-        open_group("was interrupted", "Resolve")
-        page.get_by_label("They happened").check()
-        page.get_by_label("Result as JSON").fill("null")
-        submit_selection(page, "Resolve selected")
-        expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+        open_first_effect("was interrupted", count=1)
+        record_outcome(page, "It happened", "null")
 
-        open_group("HTTP 401", "Send again")
-        submit_selection(page, "Send selected again")
+        page.goto(f"{client.base_url}consumer?name=buy")
+        page.locator("#refused .row", has_text="HTTP 401").get_by_role("link", name="with this cause").click()
+        resend_all(page)
         expect(page.get_by_role("status")).to_contain_text("Resolved 20 effects.")
 
-        open_group("HTTP 402", "Cancel")
-        page.get_by_label("Reason").fill("declined")
-        page.get_by_role("button", name="Cancel 2 jobs").click()
-        expect(page.get_by_role("status")).to_contain_text("Cancelled 2 jobs.")
-        shop.assert_cleared()
+        for declined in DECLINED:
+            page.goto(f"{client.base_url}effects?failed=1")
+            page.locator("td.call").get_by_role("link", name=declined).click()
+            page.locator("#dismiss").get_by_label("Reason").fill("declined")
+            page.get_by_role("button", name="Dismiss event").click()
+            expect(page.get_by_role("status")).to_contain_text("dismissed")
+    shop.assert_cleared()
 
 
 def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path) -> None:
-    with Outage(tmp_path, lost=[7]) as outage, mounted(outage.app, allow_writes=True) as client:
+    with journal.open(tmp_path / "live") as j:
+        j.backup(tmp_path / "copy")
+    with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
+        j.confirm_restored(without_logs=True)
+        for invoice in range(24):
+            j.effect(("mail", invoice), run=lambda: "sent again", reconcile=lambda: "found")
+
         page.goto(f"{client.base_url}effects")
         page.get_by_label("Select all").check()
-        page.get_by_label("Select mail(invoice=7)").uncheck()
+        page.get_by_label('Select ["mail",7]').uncheck()
         expect(page.locator(".selected")).to_have_text("23 selected")
         page.get_by_label("They happened").check()
         page.get_by_label("Result as JSON").fill("null")
@@ -392,50 +375,17 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         page.get_by_role("button", name="Resolve selected").click()
 
         expect(page.get_by_role("status")).to_contain_text("Resolved 23 effects.")
-        expect(page.locator("td.call")).to_have_text(["mail(invoice=7)"])
+        expect(page.locator("td.call")).to_have_text(['["mail",7]'])
 
 
-@pytest.mark.parametrize("page", [DESKTOP], indirect=True, ids=["desktop"])
-def test_job_with_three_failed_attempts_fits_the_screen_and_shows_its_error_once(page: Page) -> None:
-    clock = ManualClock()
-    app = App(":memory:", clock=clock)
-
-    @app.effect
-    def reserve(invoice: int) -> None:
-        clock.advance(1)
-
-    @app.effect(not_performed=ConnectionError, retry=Retry(3))
-    def transfer(invoice: int) -> None:
-        clock.advance(1)
-        raise ConnectionError("503 Service Unavailable")
-
-    @app.handler(labels=lambda order: {"customer": order["customer"]})
-    def pay(order: dict[str, Any]) -> None:
-        reserve(order["invoice"])
-        transfer(order["invoice"])
-
-    with contextlib.closing(app), mounted(app, allow_writes=True) as client:
-        job = pay.submit({"invoice": 7, "customer": "ann", "cents": 900}, id="pay-7")
-        while job.info().status != "parked":
-            app.recover()
-            clock.advance(5)
-        page.goto(f"{client.base_url}job?handler=pay&id=pay-7")
-
-        assert page.evaluate("document.documentElement.scrollHeight") == 900
-        expect(page.locator(".call-row .label")).to_have_text(
-            ["pay history", "reserve(invoice=7)", "transfer(invoice=7)"]
-        )
-        expect(page.locator(".bar .failed")).to_have_count(3)
-        for row in page.locator(".call-row > summary .bar").all():
-            row.click()
-        text = page.locator("main").inner_text()
-        assert (text.count("503 Service Unavailable"), "Attempt 3 failed" in text) == (1, True)
-
-
-def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page, app: App, tmp_path: Path) -> None:
+def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page, tmp_path: Path) -> None:
     mirror = Volume(tmp_path / "mirror")
     notice = page.locator(".notice", has_text="The mirror needs attention")
-    with app.override(tmp_path / "journal", mirror=mirror.path), mounted(app, allow_writes=True) as client:
+    with (
+        journal.open(tmp_path / "journal", mirror=mirror.path, create=True) as j,
+        mounted(j, allow_writes=True) as client,
+    ):
+        order(j, "sent", "lost", "poison")
         page.goto(str(client.base_url))
         expect(notice).to_have_count(0)
 
@@ -443,7 +393,7 @@ def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page
         page.reload()
         expect(notice).to_contain_text(str(mirror.path))
         assert {client.get(path).status_code for path in PAGES} == {200}
-        page.goto(f"{client.base_url}pause?kind=effect&name=mail")
+        page.goto(f"{client.base_url}{PAUSE}")
         page.get_by_label("Reason").fill("maintenance")
         page.get_by_role("button", name="Pause", exact=True).click()
         expect(page.get_by_role("alert")).to_contain_text(str(mirror.path))

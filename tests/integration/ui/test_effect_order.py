@@ -1,11 +1,10 @@
 """`journal show` and the pages have the idempotency keys of effects, and list effects in the order of their start."""
 
 import json
-from contextlib import closing
 from pathlib import Path
 
 import journal
-from journal import App, Committed, Intent, current_attempt
+from journal import Committed, Intent, current_attempt
 from tests.integration.ui.support import mounted
 from tests.support.cli import run, run_json
 
@@ -39,27 +38,3 @@ def test_effects_of_an_event_are_shown_in_order_with_the_keys_that_they_sent(tmp
     (shown,) = run_json("show", tmp_path / "shop", "7")
     assert in_order_of(json.dumps(shown), sent) == sent
     assert run_json("show", tmp_path / "shop", key)[0]["idempotency_key"] == sent[1]
-
-
-def test_effects_of_a_job_are_shown_in_order_with_the_keys_that_they_sent(tmp_path: Path) -> None:
-    sent: list[str] = []
-    with closing(App(tmp_path / "shop")) as app, mounted(app) as client:
-
-        @app.effect(key=lambda action: action)
-        def send(action: str) -> None:
-            sent.append(current_attempt().idempotency_key)
-
-        @app.handler
-        def fulfil(order: int) -> None:
-            for action in ACTIONS:
-                send(action)
-
-        fulfil.submit(7, id="7")
-        app.recover()
-        page = client.get("effect", params={"key": json.dumps("charge")}).text
-
-    assert sent[1] in page
-    assert in_order_of(page.partition("Effects of this job")[2], ACTIONS) == ACTIONS
-    assert in_order_of(run("show", tmp_path / "shop", "7").stdout, sent) == sent
-    (shown,) = run_json("show", tmp_path / "shop", "7")
-    assert [effect["idempotency_key"] for effect in shown["effects"]] == sent

@@ -1,6 +1,5 @@
 """Pages, actions and access checks, without a browser."""
 
-import contextlib
 import html
 import re
 from typing import Any
@@ -9,88 +8,66 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import RedirectResponse
 
-from journal import App, NotPerformed
+import journal
+from journal import Journal, NotPerformed
 from journal.admin import Admin
+from journal.testing import ManualClock
 from journal.ui import create_app
-from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
-from tests.support.mailer import Mailer
+from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted, order
 
 
-def form(app: App, action: str, **fields: str) -> dict[str, Any]:
+def form(orders: Journal, action: str, **fields: str) -> dict[str, Any]:
     """Return a valid form for `POISON` or `LOST`."""
-    is_job = action in ("retry", "cancel")
-    record = Admin(app.journal).job("fulfil", "poison").job if is_job else app.journal.history(LOST_KEY)[-1]
+    record = Admin(orders).consumers()[0] if action == "skip" else orders.history(LOST_KEY)[-1]
     return {"action": action, "reason": "ticket 12", "position": record.position, **fields}
 
 
-def check_pages_and_actions(app: App) -> None:
-    with mounted(app, allow_writes=True) as client:
+def check_pages_and_actions(orders: Journal) -> None:
+    with mounted(orders, allow_writes=True) as client:
         for path, text in PAGES.items():
             page = client.get(path).raise_for_status().text
             assert text in page, path
             assert JARGON.findall(page) == [], path
-        for action, status in (("retry", "pending"), ("cancel", "cancelled")):
-            assert "ticket 12" in client.post(POISON, data=form(app, action), follow_redirects=True).text
-            fields = Admin(app.journal).job("fulfil", "poison").timeline[-1].fields
-            assert (fields["status"], fields["actor"]) == (status, "ana")
+        assert "ticket 12" in client.post(POISON, data=form(orders, "skip"), follow_redirects=True).text
+        (skipped,) = Admin(orders).consumers()[0].skipped
+        assert (skipped.op_id, skipped.actor) == ("poison", "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
-            data = form(app, action, result='"message-2"') | {"despite-failure": "on"}
+            data = form(orders, action, result='"message-2"')
             client.post(LOST, data=data, follow_redirects=True).raise_for_status()
-            event = app.journal.history(LOST_KEY)[-1]
+            event = orders.history(LOST_KEY)[-1]
             assert (event.phase, event.reason) == (phase, "ticket 12 (by ana)")
-        app.recover()
-        assert Admin(app.journal).job("fulfil", "lost").job.result == "message-2"
-        assert "No job or effect needs attention" in client.get("").text
-        Admin(app.journal).erase("fulfil", "sent", actor="ana", reason="requested")
-        assert "was erased" in client.get("job?handler=fulfil&id=sent").text
+        assert orders.result(LOST_KEY) == "message-2"
+        assert "Nothing to check" in client.get("effects").text
+
+        Admin(orders).erase_effect(LOST_KEY, actor="ana", reason="requested")
+        assert "message-2" not in client.get(LOST).text
 
 
-def test_job_page_lists_unread_messages(app: App) -> None:
-    admin = Admin(app.journal)
-    admin.deliver("fulfil", "poison", "approval", True, message_id="click-1", actor="ana", reason="asked")
-    admin.cancel("fulfil", "poison", actor="ana", reason="obsolete")
-    with mounted(app) as client:
-        assert "click-1" in client.get(POISON).text.partition("Unread messages")[2]
+def test_pages_and_actions_on_lmdb(orders: Journal) -> None:
+    check_pages_and_actions(orders)
 
 
-def test_job_page_shows_the_latest_published_values(app: App) -> None:
-    @app.handler
-    def export(file: str) -> None:
-        app.publish("stage", "reading")
-        app.publish("stage", "<writing>")
-
-    export.submit("a", id="a")
-    app.recover()
-    with mounted(app) as client:
-        card = client.get("job?handler=export&id=a").text.partition("Published values")[2]
-    assert "&lt;writing&gt;" in card
-    assert "reading" not in card
+def test_pages_and_actions_on_postgres(postgres_url: str, orders: Journal) -> None:
+    check_pages_and_actions(orders)
 
 
-def test_pages_and_actions_on_lmdb(app: App) -> None:
-    check_pages_and_actions(app)
+def test_pages_work_after_effects_were_pruned() -> None:
+    clock = ManualClock()
+    with journal.open(":memory:", clock=clock) as j, mounted(j) as client:
+        j.effect(("mail", "a"), run=lambda: "message-1")
+        j.append("orders", 1, op_id="a")
+        clock.advance(60)
+        assert j.prune_effects(settled_before=clock.now) == 1
 
-
-def test_pages_and_actions_on_postgres(postgres_url: str, app: App) -> None:
-    check_pages_and_actions(app)
-
-
-def test_pages_work_after_jobs_have_expired() -> None:
-    mailer = Mailer(":memory:", retention=0)
-    with contextlib.closing(mailer.app), mounted(mailer.app) as client:
-        for name in "ab":
-            mailer.run(name, f"mail:{name}")
-        for path in ("", "jobs", "effects?all=1", "search?q=a", "search?q=b"):
+        for path in ("", "effects?all=1", "search?q=a", "search?q=mail"):
             client.get(path).raise_for_status()
-        for path in ("job?handler=fulfil&id=a", "job?handler=fulfil&id=b", 'effect?key=["mail","a"]'):
-            assert client.get(path).status_code == 404
+        assert client.get('effect?key=["mail","a"]').status_code == 404
 
 
-def test_paging_lists_every_row_once(app: App) -> None:
-    app.journal.append_all("fulfil", [(f"o-{number}", {"to": f"lost-{number}"}) for number in range(55)])
-    app.recover()
-    with mounted(app) as client:
-        for path, count in {"jobs?status=parked": 57, "effects": 56, "effects?all=1": 57}.items():
+def test_paging_lists_every_row_once() -> None:
+    with journal.open(":memory:") as j, mounted(j) as client:
+        order(j, *(f"lost-{number}" for number in range(56)), "sent")
+        for path, count in {"effects": 56, "effects?all=1": 57}.items():
             first = client.get(path)
             (link,) = re.findall(r'href="([^"]+)">Next page', first.text)
             second = client.get(first.url.join(html.unescape(link)))
@@ -98,30 +75,30 @@ def test_paging_lists_every_row_once(app: App) -> None:
             assert (len(rows), len(set(rows)), "Next page" in second.text) == (count, count, False)
 
 
-def test_long_history_shows_the_first_and_latest_events(app: App) -> None:
+def test_long_history_shows_the_first_and_latest_events(orders: Journal) -> None:
     def decline() -> None:
         raise NotPerformed("declined")
 
     for _ in range(270):
         with pytest.raises(NotPerformed):
-            app.journal.run_effect("often", decline)
-    positions = [str(event.position) for event in app.journal.history("often")]
+            orders.run_effect("often", decline)
+    positions = [str(event.position) for event in orders.history("often")]
 
-    with mounted(app) as client:
+    with mounted(orders) as client:
         page = client.get('effect?key="often"').text
 
     assert re.findall(r'title="Position (\d+)"', page) == [positions[0], *positions[-499:]]
     assert "40 records omitted after the first" in page
 
 
-def test_invalid_or_stale_request_changes_nothing(app: App) -> None:
-    head = app.journal.head()
-    with mounted(app, allow_writes=True) as client:
-        for path in ("?period=x", "jobs?status=x", "jobs?after=x", "job", "effect?key=[", "effects?after={}"):
+def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
+    head = orders.head()
+    with mounted(orders, allow_writes=True) as client:
+        for path in ("consumer", "effect", "effects?group=a&group=b", "effect?key=[", "effects?after={}"):
             assert client.get(path).status_code == 400, path
-        for path in ("job?handler=fulfil&id=x", 'effect?key="x"', "x"):
+        for path in ("consumer?name=x", "pause?kind=consumer&name=x", 'effect?key="x"', "x"):
             assert client.get(path).status_code == 404, path
-        for path, action in ((POISON, "cancel"), (LOST, "resend")):
+        for path, action in ((POISON, "skip"), (LOST, "resend")):
             for change, code in [
                 ({"position": "1"}, 409),
                 ({"position": ""}, 400),
@@ -131,13 +108,13 @@ def test_invalid_or_stale_request_changes_nothing(app: App) -> None:
                 ({"action": "x"}, 400),
                 ({"action": "accepted", "result": "unquoted"}, 400),
             ]:
-                assert client.post(path, data=form(app, action) | change).status_code == code
-    assert app.journal.head() == head
+                assert client.post(path, data=form(orders, action) | change).status_code == code
+    assert orders.head() == head
 
 
-def test_foreign_origin_or_host_is_rejected(app: App) -> None:
-    head, data = app.journal.head(), form(app, "resend")
-    with mounted(app, allow_writes=True, allowed_hosts=["127.0.0.1", "::1", "shop.example"]) as client:
+def test_foreign_origin_or_host_is_rejected(orders: Journal) -> None:
+    head, data = orders.head(), form(orders, "resend")
+    with mounted(orders, allow_writes=True, allowed_hosts=["127.0.0.1", "::1", "shop.example"]) as client:
         for origin in ("https://evil.example", "http://127.0.0.1:1", "null"):
             assert client.post(LOST, data=data, headers={"Origin": origin}).status_code == 403
         assert client.post(LOST, data=data, headers={"Sec-Fetch-Site": "same-site"}).status_code == 403
@@ -149,29 +126,29 @@ def test_foreign_origin_or_host_is_rejected(app: App) -> None:
             assert client.post(LOST, data=data, headers=headers).status_code == 400
         for host in ("Shop.example", "[::1]:8642"):
             assert client.get(LOST, headers={"Host": host}).status_code == 200
-    assert app.journal.head() == head
+    assert orders.head() == head
 
 
-def test_site_is_read_only_by_default(app: App) -> None:
-    head = app.journal.head()
-    with mounted(app) as client:
-        for path, action in ((POISON, "cancel"), (LOST, "resend")):
+def test_site_is_read_only_by_default(orders: Journal) -> None:
+    head = orders.head()
+    with mounted(orders) as client:
+        for path, action in ((POISON, "skip"), (LOST, "resend")):
             assert 'method="post"' not in client.get(path).raise_for_status().text
-            assert client.post(path, data=form(app, action)).status_code == 403
-    assert app.journal.head() == head
+            assert client.post(path, data=form(orders, action)).status_code == 403
+    assert orders.head() == head
 
 
 @pytest.mark.parametrize("answer, code", [(None, 403), ("", 403), (RedirectResponse("/login"), 307), (True, 500)])
-def test_only_a_name_from_authorize_grants_access(app: App, answer: object, code: int) -> None:
+def test_only_a_name_from_authorize_grants_access(orders: Journal, answer: object, code: int) -> None:
     async def authorize(request: Request) -> object:
         return answer
 
-    head = app.journal.head()
-    with mounted(app, authorize=authorize, allow_writes=True) as client:
+    head = orders.head()
+    with mounted(orders, authorize=authorize, allow_writes=True) as client:
         client.headers["Connection"] = "close"  # The server closes a connection after an exception.
-        responses = [*map(client.get, PAGES), client.post(LOST, data=form(app, "resend"))]
+        responses = [*map(client.get, PAGES), client.post(LOST, data=form(orders, "resend"))]
     assert {(each.status_code, "example.org" in each.text) for each in responses} == {(code, False)}
-    assert app.journal.head() == head
+    assert orders.head() == head
 
 
 @pytest.mark.parametrize(
@@ -185,26 +162,18 @@ def test_only_a_name_from_authorize_grants_access(app: App, answer: object, code
         ("allowed_hosts", ["shop.example:80"], ValueError),
     ],
 )
-def test_invalid_option_is_rejected(name: str, value: object, error: type[Exception]) -> None:
-    options: dict[str, Any] = {"source": App(":memory:"), "authorize": lambda _request: None, name: value}
+def test_invalid_option_is_rejected(orders: Journal, name: str, value: object, error: type[Exception]) -> None:
+    options: dict[str, Any] = {"source": orders, "authorize": lambda _request: None, name: value}
     with pytest.raises(error):
         create_app(**options)
 
 
-def test_failed_job_shows_its_error_and_a_cleanup_can_be_stopped(app: App) -> None:
-    @app.handler(permanent=ValueError, cleanup=[])
-    def pay(iban: str) -> None:
-        if not iban:
-            raise ValueError("invalid IBAN")
-        app.wait_for("approval")
+def test_outcome_that_contradicts_a_success_is_rejected_with_its_reason(orders: Journal) -> None:
+    head = orders.head()
+    position = orders.history(("mail", "sent@example.org"))[-1].position
+    with mounted(orders, allow_writes=True) as client:
+        data = {"action": "not-performed", "reason": "ticket 12", "position": position}
+        response = client.post('effect?key=["mail","sent@example.org"]', data=data)
 
-    _, job = pay.submit_all([("bad", ""), ("good", "DE89")])
-    app.recover()
-    job.cancel()
-    with mounted(app, allow_writes=True) as client:
-        assert "bad" in client.get("jobs?status=failed").text
-        page = client.get("job?handler=pay&id=bad").text
-        assert all(text in page for text in ("failed permanently", "invalid IBAN", "Job failed"))
-        assert "Stop the cleanup" in client.get("job?handler=pay&id=good").text
-        client.post("job?handler=pay&id=good", data={"action": "force", "reason": "x", "position": job.info().position})
-    assert job.info().status == "cancelled"
+    assert (response.status_code, orders.head()) == (409, head)
+    assert "cannot be resolved" in response.text

@@ -1,6 +1,5 @@
 """The pages of streams and consumers."""
 
-import contextlib
 import html
 import json
 import re
@@ -16,12 +15,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import journal
-from journal import App, Intent, Journal, NotPerformed, Retry
+from journal import Intent, Journal, NotPerformed, Retry
 from journal.admin import Admin
-from journal.ui import create_app
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
-from tests.support.browser import serve
 from tests.support.stubs import Clock
 from tests.support.threads import BackgroundCall
 
@@ -52,28 +49,6 @@ def test_pages_show_nothing_of_forgotten_events_and_streams(tmp_path: Path) -> N
 
     assert "order-emptied" in text
     assert not re.search(r"order-\*|order-deleted|old-id", text)
-
-
-def store_two(tx: journal.Transaction) -> None:
-    tx.append("orders", 1)
-    tx.append("orders", 2)
-
-
-def test_page_of_an_event_names_the_job_whose_command_stored_it(tmp_path: Path) -> None:
-    with contextlib.closing(App(tmp_path / "journal")) as app:
-
-        @app.handler
-        def work() -> None:
-            app.journal.append("orders", 0, op_id="plain")
-            app.journal.execute(store_two)
-
-        work.submit(id="7")
-        app.recover()
-        with mounted(app.journal) as client:
-            queries = [{"name": "orders", "id": each.op_id} for each in app.journal.read("orders")]
-            pages = [client.get("stream", params=query).raise_for_status().text for query in queries]
-
-    assert ["handler=work&amp;id=7" in page for page in pages] == [False, True, True]
 
 
 def time_out() -> None:
@@ -140,7 +115,7 @@ def test_hostile_names_are_inert_and_their_links_work_on_a_phone(page: Page, j: 
     assert sum("/stream?" in url for url in urls) == 2
 
 
-def test_journal_without_handlers_shows_its_consumers_and_nothing_about_jobs(j: Journal) -> None:
+def test_overview_shows_a_delayed_consumer_with_its_lag(j: Journal) -> None:
     def decline() -> None:
         raise NotPerformed("declined")
 
@@ -149,7 +124,6 @@ def test_journal_without_handlers_shows_its_consumers_and_nothing_about_jobs(j: 
     j.recover(intents=lambda _: [Intent("mail", run=decline)])
     with mounted(j) as client:
         text = re.sub(r"(?s)<(style|script|footer).*?</\1>", "", client.get("").text)
-    assert re.findall("(?i)job|handler|worker|schedule|limit", text) == []
     assert re.search(r"(?s)delayed.*abandoned.*Lag \d", text)
 
 
@@ -164,16 +138,6 @@ def test_paging_lists_each_stream_event_and_consumer_once(j: Journal) -> None:
             assert find_on_pages(client, path, r"<bdi>(n-\d+|orders)<") == [names[:50], names[50:]]
         names.reverse()
         assert find_on_pages(client, "stream?name=orders", r"<bdi>(n-\d+)<") == [names[:20], names[20:40], names[40:]]
-
-
-def test_private_stream_is_not_listed(app: App) -> None:
-    @app.handler
-    def refund(order: int) -> None:
-        pass
-
-    refund.submit(1, id="1")
-    with mounted(app) as client:
-        assert find_on_pages(client, "streams", r"stream\?name=(\w+)") == [["orders"]]
 
 
 def test_event_shows_only_its_own_effects(j: Journal) -> None:
@@ -215,8 +179,8 @@ def test_payload_of_the_maximum_size_is_cut_and_ends_its_page(j: Journal) -> Non
         assert len(client.get("stream?name=files&id=file-2").raise_for_status().text) < 100_000
 
 
-def test_invalid_query_is_rejected(app: App) -> None:
-    with mounted(app) as client:
+def test_invalid_query_is_rejected(orders: Journal) -> None:
+    with mounted(orders) as client:
         for path in (
             "stream",
             "stream?name=orders&after=x",
@@ -303,61 +267,23 @@ class Placed:
     cents: int
 
 
-def test_pages_link_an_event_and_the_job_of_its_reaction(tmp_path: Path) -> None:
-    with contextlib.closing(App(tmp_path / "journal", events=Placed)) as app:
-        pay: Any = app.reaction(Placed, name="pay")(lambda _: None)
-        event = app.journal.append("order/1", Placed(5), op_id="placing")
-        app.recover()
-        with mounted(app.journal, allow_writes=True) as client:
-
-            def follow(response: httpx.Response, label: str) -> httpx.Response:
-                (link,) = re.findall(rf'<a href="([^"]+)">(?:<\w[^>]*>)?{label}', response.text)
-                return client.get(response.url.join(html.unescape(link))).raise_for_status()
-
-            job = follow(client.get("stream", params={"name": "order/1"}), "Job of")
-            assert job.url.params["id"] == pay.job(event).id
-            assert ">Event</h2>" in job.text
-            assert ">Input</h2>" not in job.text
-            assert dict(follow(job, "placing").url.params) == {"name": "order/1", "id": "placing"}
-            assert "only moves forward" in follow(client.get("handlers"), "lag").text
-
-            Admin(app.journal).erase_stream("order/1", actor="ann", reason="request")
-            assert "for event" not in client.get(job.url).raise_for_status().text
-
-
 @dataclass
 class Cancelled:
     reason: str
 
 
 @pytest.mark.needs("chromium")
-def test_pages_show_a_reactions_event_by_its_type_and_fields(page: Page, tmp_path: Path) -> None:
-    stream = "order-" + "0123456789" * 5
-    with contextlib.closing(App(tmp_path / "journal", events=Placed | Cancelled)) as app:
+def test_pages_show_an_event_by_its_type_and_fields(page: Page, tmp_path: Path) -> None:
+    with journal.open(tmp_path / "journal", events=Placed | Cancelled) as j, mounted(j) as client:
+        j.append("order", Placed(5), op_id="request-0")
+        cancelled = j.append("order", Cancelled("sold out"), op_id="request-1")
+        j.effect(cancelled.effect_key("mail"), run=lambda: None)
 
-        @app.effect
-        def mail(event: Committed[Cancelled]) -> None:
-            raise TimeoutError
+        page.goto(f"{client.base_url}stream?name=order")
+        expect(page.get_by_role("heading", name="#2 Cancelled")).to_be_visible()
+        page.get_by_role("link", name="mail").click()
+        event = page.locator("#records pre").first.inner_text()
 
-        @app.reaction(Cancelled)
-        def apologize(event: Committed[Cancelled]) -> None:
-            mail(event)
-
-        app.journal.append(stream, Placed(5), op_id="request-0")
-        app.journal.append(stream, Cancelled("sold out"), op_id="request-1")
-        app.recover()
-        with serve(create_app(app, authorize=lambda _: "ann")) as url:
-            page.goto(url)
-            expect(page.locator(".tiles li").first).to_contain_text("0 of 1 parked job")
-            page.goto(f"{url}/stream?name={stream}")
-            expect(page.get_by_role("heading", name="#2 Cancelled")).to_be_visible()
-
-            page.goto(f"{url}/jobs")
-            assert page.locator("td.id").evaluate("cell => cell.scrollWidth <= cell.clientWidth")
-            page.locator("td.cause").get_by_role("link", name="Resolve the effect").click()
-            arguments, event = page.locator("#records pre").all_inner_texts()[:2]
-
-    assert json.loads(arguments)["event"]["op_id"] == "request-1"
     assert json.loads(event) == {"$type": "Cancelled", "reason": "sold out"}
 
 
@@ -371,20 +297,6 @@ def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> No
 
     assert "Resolve it with a result" in consumer
     assert "Resolve it with a result" in effect
-
-
-def test_page_is_filled_after_private_streams(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal.ui.pages._PAGE_ROWS", 3)
-
-    def refund() -> None:
-        pass
-
-    for name in "ab":
-        app.handler(name=name)(refund).submit(id="1")
-    for name in "cde":
-        app.journal.append(name, 1, op_id="1")
-    with mounted(app) as client:
-        assert find_on_pages(client, "streams", r"stream\?name=(\w+)") == [["c", "d", "e"], ["orders"]]
 
 
 def test_paging_lists_each_skipped_event_once(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
