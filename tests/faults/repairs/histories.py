@@ -167,10 +167,6 @@ class History:
             timeout=self._random.choice([None, None, None, None, 0.002, 0.01]),
         )
 
-    def _has_isolation(self) -> bool:
-        """Return whether the service's version lets a failure hold up only its own stream."""
-        return True
-
     def _work(self, shift: Shift, *, has_faults: bool) -> None:
         """Answer requests until the shift ends or the service is killed."""
         self._begin(shift)
@@ -200,7 +196,7 @@ class History:
 
     def _begin(self, shift: Shift) -> None:
         model = self.model
-        self._isolates = shift.is_concurrent_consumer and self._has_isolation()
+        self._isolates = shift.is_concurrent_consumer
         self._was_killed = False
         self._slow_calls.clear()
         self._unfailed.clear()
@@ -281,7 +277,7 @@ class History:
         model, event = self.model, self.model.events[request.position]
         model.check_request(event, request.step, request.idempotency_key, self._clock())
         if not self._isolates:
-            if shift.route == "recover" or shift.concurrency == 1 or not self._has_isolation():
+            if shift.route == "recover" or shift.concurrency == 1:
                 model.check_retries_in_log_order(event)
             return
         model.check_retries_in_stream_order(event)

@@ -1,4 +1,4 @@
-"""Let version 1.0.0rc5 and this one take turns on journals with blocked streams, and count what each turn found."""
+"""Let version 1.0.0rc6 and this one take turns on journals with blocked streams, and count what each turn found."""
 
 import argparse
 import contextlib
@@ -7,23 +7,23 @@ from functools import partial
 from pathlib import Path
 
 from tests.faults.repairs.__main__ import add_arguments, run_campaign
-from tests.faults.rollbacks.histories import CURRENT, RC5, SITUATIONS, run_history
-from tests.faults.rollbacks.releases import MissingReleaseError, rc5_processes
+from tests.faults.rollbacks.histories import CURRENT, RC6, SITUATIONS, run_history
+from tests.faults.rollbacks.releases import MissingReleaseError, rc6_processes
 from tests.support.processes import ForkServer
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.rollbacks", description=__doc__)
     add_arguments(parser)
-    parser.add_argument("--rc5", type=Path, help="a directory with the source of rc5; by default, Git provides it")
+    parser.add_argument("--rc6", type=Path, help="a directory with the source of rc6; by default, Git provides it")
     options = parser.parse_args()
 
     with contextlib.ExitStack() as stack:
         try:
-            old = stack.enter_context(rc5_processes(options.rc5))
+            old = stack.enter_context(rc6_processes(options.rc6))
         except MissingReleaseError as error:
-            parser.error(f"{error}, or pass --rc5")
-        versions = {RC5: old, CURRENT: stack.enter_context(ForkServer())}
+            parser.error(f"{error}, or pass --rc6")
+        versions = {RC6: old, CURRENT: stack.enter_context(ForkServer())}
         return run_campaign(options, partial(run_history, versions=versions), SITUATIONS)
 
 

@@ -12,14 +12,14 @@ from tests.faults.rollbacks.remote import RemoteOperator, create_journal
 from tests.support.processes import Processes
 from tests.support.stubs import RecordingLogger
 
-RC5: Final = "rc5"
+RC6: Final = "rc6"
 CURRENT: Final = "current"
 LAST_OUTAGES: Final = ("throttle", "throttle", "lose-response")
 """One of these begins before the last shift of a turn."""
 LAST_KILL_SHARES: Final = (0, 0.2)
 """That shift is killed at one of these shares of its requests."""
 OLD_OPERATOR_SHARE: Final = 0.2
-"""The share of this version's turns in which the operator still uses rc5."""
+"""The share of this version's turns in which the operator still uses rc6."""
 SITUATIONS: Final = (
     *(f"rollback-after-{ending}" for ending in ("kill", "clean-stop")),
     *(f"rollback-with-{state}" for state in ("uncertain", "delay", "queued-retry", "dismissal", "erasure")),
@@ -30,7 +30,7 @@ SITUATIONS: Final = (
 
 def run_history(seed: int, location: str, versions: dict[str, Processes]) -> Counter[str]:
     """Return the counts of a history's situations, actions and endings, or raise `ViolationError`."""
-    versions[RC5].run(create_journal, location)
+    versions[RC6].run(create_journal, location)
     with journal.open(location, logger=RecordingLogger()) as j:
         try:
             history = Turns(j, location, Random(seed), versions)
@@ -42,21 +42,21 @@ def run_history(seed: int, location: str, versions: dict[str, Processes]) -> Cou
 
 
 class Turns(History):
-    """Runs the service and the operator with rc5, this version, rc5 again, and sometimes this version again."""
+    """Runs the service and the operator with rc6, this version, rc6 again, and sometimes this version again."""
 
     def __init__(self, j: Journal, location: str, random: Random, versions: dict[str, Processes]) -> None:
         clock = Clock()
-        self._version = RC5
+        self._version = RC6
         super().__init__(j, random, clock, lambda: versions[self._version].start(serve, location, clock))
         self._journal = j
         self._operators: dict[str, Any] = {
             name: RemoteOperator(processes, location, clock, self.model, random) for name, processes in versions.items()
         }
-        self._operator = self._operators[RC5]
+        self._operator = self._operators[RC6]
 
     def _work_with_faults(self) -> None:
         self._take_turn()
-        for version in (CURRENT, RC5, CURRENT)[: self._random.choice([2, 3])]:
+        for version in (CURRENT, RC6, CURRENT)[: self._random.choice([2, 3])]:
             self._hand_over(version)
             self._take_turn()
 
@@ -82,27 +82,11 @@ class Turns(History):
     def _hand_over(self, version: str) -> None:
         self._service.send(None)
         self._service.value()
-        self._count_situations("rollback" if version == RC5 else "upgrade")
+        self._count_situations("rollback" if version == RC6 else "upgrade")
         self.model.trace.append(f"turn {version}")
         self._version = version
         self._service = self._start_service()
-        self._operator = self._operators[RC5 if self._random.random() < OLD_OPERATOR_SHARE else version]
-        self._forget_rows()
-
-    def _act(self, action: str | None = None) -> None:
-        super()._act(action)
-        self._forget_rows()
-
-    def _forget_rows(self) -> None:
-        """Allow for a save by rc5, which makes the stored delays and doubts void."""
-        if self._operator is self._operators[RC5]:
-            self.model.doubts.clear()
-            self._delays.clear()
-            for event in self.model.events.values():
-                event.not_before = 0
-
-    def _has_isolation(self) -> bool:
-        return self._version == CURRENT
+        self._operator = self._operators[RC6 if self._random.random() < OLD_OPERATOR_SHARE else version]
 
     def _count_situations(self, direction: str) -> None:
         if direction == "rollback" and not self._rows.failed():

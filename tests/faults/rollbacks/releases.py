@@ -10,7 +10,6 @@ from typing import Final
 from tests.faults.rollbacks.remote import find_library
 from tests.support.processes import ForkServer, Processes
 
-RC5_COMMIT: Final = "b3760f59"
 RC6_COMMIT: Final = "65d44cfa"
 PACKAGES: Final = ("journal", "recovery")
 ROOT: Final = Path(__file__).resolve().parents[3]
@@ -21,13 +20,13 @@ class MissingReleaseError(Exception):
 
 
 @contextlib.contextmanager
-def rc5_processes(source: Path | None = None) -> Iterator[Processes]:
-    """Provide a fork server for 1.0.0rc5, whose packages come from the directory `source` or from Git."""
+def rc6_processes(source: Path | None = None) -> Iterator[Processes]:
+    """Provide a fork server for 1.0.0rc6, whose packages come from the directory `source` or from Git."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name).resolve()
         (directory / "tests").symlink_to(ROOT / "tests")
         if source is None:
-            extract(RC5_COMMIT, directory)
+            extract(RC6_COMMIT, directory)
         else:
             for package in PACKAGES:
                 (directory / package).symlink_to(source.resolve() / package)
