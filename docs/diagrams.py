@@ -1,26 +1,15 @@
 """Generate the state diagrams and decision tables in docs/internals/states.md."""
 
-import itertools
 import pathlib
 import re
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
-from journal._core.stored_jobs import states
-from journal._format.records import STATUSES, Guarantee, Phase
+from journal._format.records import Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"
 GENERATED = re.compile(r"(<!-- docs/diagrams.py: ([\w ]+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 """A generated part of the page: its first line, its name and its last line."""
-
-
-def job_diagram() -> list[str]:
-    """Return a Mermaid diagram of the job statuses, with the events on the arrows."""
-    lines = ["```mermaid", "stateDiagram-v2", "    [*] --> pending: append"]
-    for before, after in itertools.product(STATUSES, repeat=2):
-        if events := [event for event, changes in states.TRANSITIONS.items() if changes.get(before) == after]:
-            lines.append(f"    {before} --> {after}: {', '.join(events)}")
-    return [*lines, "```"]
 
 
 def diagram(guarantee: Guarantee) -> list[str]:
@@ -71,7 +60,6 @@ def table(head: list[str], rows: list[list[str | None]]) -> list[str]:
 def renew(text: str) -> str:
     """Replace the generated parts of the page."""
     parts = {
-        "jobs": job_diagram(),
         "at most once": diagram(Guarantee.AT_MOST_ONCE),
         "idempotent": diagram(Guarantee.IDEMPOTENT),
         "calls": calls(),

@@ -40,12 +40,11 @@ PAGES = [
 TUTORIALS = {
     ROOT / "docs/start/state.md": ROOT / "docs/start/recover.md",
     ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
-    ROOT / "docs/jobs/tutorial.md": ROOT / "docs/start/recover.md",
 }
 """Maps each tutorial that continues another one to that earlier tutorial."""
 COMMAND_SECONDS_MAX = 120
 COLUMNS_MAX = 80
-MISTAKES = ("call_unrecorded", "effect_shared", "event_loops_mixed", "event_types_omitted")
+MISTAKES = ("effect_shared",)
 """The warnings about mistakes in a program. No example may log one."""
 
 _FENCE = re.compile(r"(?P<indent> *)(?P<ticks>```+)(?P<info>.*)")

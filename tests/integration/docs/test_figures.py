@@ -6,7 +6,6 @@ from benchmarks.measure import two_digits
 from tests.integration.docs.pages import ROOT
 
 COMPARISON = "docs/start/comparison.md"
-JOBS = "docs/jobs/choose.md"
 
 
 def read(path: str) -> str:
@@ -44,7 +43,6 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     assert f"were measured with {measured_version('default', 'tenants', 'tail', 'recover')} " in prose(COMPARISON)
     assert f"With {measured_version('mirror')}, five seconds" in prose(COMPARISON)
     assert f"measured with {measured_version('lock')} in short runs" in prose(COMPARISON)
-    assert f"were measured with {measured_version('events', 'jobs', 'reactions', 'unit', 'lock')} " in prose(JOBS)
 
 
 def test_delays_beside_failing_tenants_match() -> None:
@@ -97,10 +95,8 @@ def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
 
 def test_every_ratio_with_equal_work_is_quoted() -> None:
     results = [[*row[:2], *map(figure, row[-2:])] for row in saved("default", "Equal work")]
-    reactions = [figure(row[-2]) for row in saved("reactions", "Equal work")]
 
     assert table(COMPARISON, "### With equal work") == results
-    assert f"reactions had {min(reactions)} to {max(reactions)} of the rate" in prose(JOBS)
 
 
 def test_price_of_a_mirror_matches() -> None:
@@ -115,15 +111,7 @@ def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
     assert f"five seconds for each case gave {alone} and {shared}." in prose(COMPARISON)
 
 
-def test_delays_of_whole_requests_match() -> None:
-    delays = {row[0]: figure(row[3]) for row in saved("unit", "19 per second") if row[1] == "PostgreSQL"}
-
-    assert "took {journal} ms, against {dbos} in DBOS and {eventsourcing} in".format_map(delays) in prose(JOBS)
-
-
 def test_ceilings_are_among_the_saved_ones() -> None:
     [events] = re.findall(r"ceiling of (\S+) events per second for one caller, and (\S+) for", prose(COMPARISON))
-    [jobs] = re.findall(r"is (\S+) per second one at a time, and (\S+) with", prose(JOBS))
 
     assert set(events) <= {figure(row[4]) for row in saved("lock", "Events")}
-    assert set(jobs) <= {figure(row[4]) for row in saved("lock", "Jobs")}

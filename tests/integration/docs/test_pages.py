@@ -89,15 +89,6 @@ def test_code_blocks_fit_the_page() -> None:
     assert [(str(block), line) for block in shown for line in wide_lines(block.text)] == []
 
 
-def test_examples_that_teach_journal_do_not_use_app() -> None:
-    sections = ("README.md", "docs/start/", "docs/guides/", "docs/operate/")
-    examples = [block for block in BLOCKS if block.page.startswith(sections)]
-    # An example can also use an app that it imports from another file.
-    app = re.compile(r"\bApp\b|\bisolate_app\b|\bapp\.(effect|handler|journal|lifespan|override|reaction|read_model)")
-
-    assert [str(block) for block in examples if app.search(block.text)] == []
-
-
 def test_pages_use_only_backtick_fences() -> None:
     tildes = [page for page in PAGES if "\n~~~" in page.read_text(encoding="utf-8")]
 

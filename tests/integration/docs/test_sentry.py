@@ -8,46 +8,34 @@ import sys
 
 import pytest
 
-import journal
 from tests.integration.docs.pages import ROOT, write_files
 
 PROGRAM = """
 import json, queue, threading
 import journal, sentry_sdk
-import tracking, reporting
-from shop import app
+import tracking
 
 events = queue.Queue()
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
 
-@app.handler(retry=journal.Retry(attempts=1))
-def charge(order: int) -> None:
-    raise ValueError("no such card")
-
 def charges(event):
     return [journal.Intent("charge", run=lambda: 1 / 0)]
 
-charge.submit(7, id="7")
-app.recover()
 with journal.open(":memory:") as j:
     j.append("orders", 7, op_id="7")
     retry = journal.Retry(initial=0.001)
     threading.Thread(target=lambda: j.consume("charges", intents=charges, start="beginning", retry=retry)).start()
-    print(json.dumps([events.get(timeout=60), events.get(timeout=60)]))
+    print(json.dumps(events.get(timeout=60)))
 """
 
 
-def test_failed_job_and_stuck_consumer_reach_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stuck_consumer_reaches_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "docs/operate/monitor.md")
-    write_files(ROOT / "docs/jobs/deploy.md")
-    journal.open("shop.journal").close()
 
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
 
-    job, consumer = json.loads(printed)
-    assert job["exception"]["values"][-1]["value"] == "no such card"
-    assert not any("vars" in frame for frame in job["exception"]["values"][-1]["stacktrace"]["frames"])
+    consumer = json.loads(printed)
     assert consumer["logentry"]["message"].startswith("consumer_stuck")
     assert consumer["extra"]["attempt"] == 10
     assert "ZeroDivisionError" in consumer["extra"]["error"]

@@ -17,7 +17,6 @@ PAGES = [
     "start/recover",
     "start/state",
     "start/server",
-    "jobs/tutorial",
     "guides/results",
     "guides/consumers",
     "guides/webhooks",
