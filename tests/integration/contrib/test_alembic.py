@@ -18,7 +18,6 @@ from alembic import command
 from alembic.config import Config
 
 import journal
-from journal import App, Committed
 from journal.contrib import sql
 from journal.contrib.vault import Vault
 from tests.conftest import ROOT
@@ -69,15 +68,9 @@ class Project:
         Vault(self.engine, [NEW_KEY]).install()
         with self.engine.connect() as db:
             sql.install(db)
-        with contextlib.closing(App(":memory:")) as app:
-
-            @app.read_model(self.engine.connect, reset=["SELECT 1"])
-            def sales(db: sa.Connection, event: Committed) -> None: ...
-
-            sales.rebuild()
         with journal.open(":memory:") as j:
             sql.ReadModel("sales", self.engine.connect, lambda db, event: None, reset=["SELECT 1"]).rebuild(j)
-        assert {"journal_once", "journal_projections", "journal_read_models", "vault_keys"} <= self.relations()
+        assert {"journal_once", "journal_projections", "vault_keys"} <= self.relations()
 
     def relations(self) -> set[str]:
         """Return the names of the tables and indexes. Those outside the default schema are qualified."""
@@ -156,7 +149,7 @@ def test_migration_changes_only_the_tables_of_the_application(project: Project, 
 
 @pytest.mark.parametrize("project", ["sqlite"], indirect=True)
 def test_tables_that_only_share_a_name_are_dropped(project: Project) -> None:
-    for name in ("journal_once", "journal_projections", "journal_read_models", "vault_keys", "log", "receipts"):
+    for name in ("journal_once", "journal_projections", "vault_keys", "log", "receipts"):
         project.execute(f"CREATE TABLE {name} (id INTEGER, name TEXT, subject TEXT)")
 
     project.migrate()

@@ -1,41 +1,32 @@
-"""Any JSON comes back equal from each adapter and codec, and selects nothing to import or call."""
+"""Any JSON comes back equal from each helper and codec, and selects nothing to import or call."""
 
-import asyncio
-import base64
 import contextlib
 import itertools
 import json
-import re
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import httpx
-import ormsgpack
 import pytest
 from hypothesis import HealthCheck, example, given, settings, strategies as st
-from langgraph.types import Command
 
-from journal import Accepted, App, EffectUnresolvedError, Found
+from journal import Accepted, Found, Journal
 from journal.contrib import http, sql
-from journal.contrib.langgraph import at_most_once
-from journal.testing import ManualClock, fast_forward
-from tests.support import django_project
-from tests.support.programs import django_6_python
+from tests.support.journals import leave_open
+from tests.support.stubs import unused
 
 RoundTrip = Callable[[Any, str], list[Any]]
 """Takes a value and a new ID, and returns the value from each place where it came back."""
 
-CALL = base64.b64encode(ormsgpack.packb(ormsgpack.Ext(0, ormsgpack.packb(("os", "mkdir", "executed"))))).decode()
+
 IMPORT = {"lc": 2, "type": "constructor", "id": ["planted", "Error"], "args": []}
 ENVELOPES: list[dict[str, Any]] = [
-    {"__langgraph__": "msgpack", "data": CALL, "is_tuple": False},
-    {"__langgraph__": "json", "data": base64.b64encode(json.dumps(IMPORT).encode()).decode(), "is_tuple": True},
-    {"__langgraph__": "plain", "data": 1},
-    {"__task_error__": {"exception_class_path": "planted.Error", "traceback": ""}},
-    {"__task_error__": None, "value": 1},
+    {"type": "planted.Error"},
+    {"py/reduce": [{"py/function": "os.mkdir"}, {"py/tuple": ["executed"]}]},
     {"$type": "planted.Error"},
     IMPORT,
 ]
@@ -71,60 +62,41 @@ def _nothing_is_executed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ite
 
 
 @pytest.fixture
-def jobs(app: App, clock: ManualClock) -> RoundTrip:
-    @app.step
-    def step(value: Any) -> Any:
-        return value
-
-    @app.effect
-    def effect(value: Any) -> Any:
-        return value
-
-    @app.handler
-    def handle(value: Any) -> list[Any]:
-        return [value, step(value), effect(value), app.wait_for("message")]
-
+def records(j: Journal) -> RoundTrip:
     def round_trip(value: Any, name: str) -> list[Any]:
-        job = handle.submit(value, id=name)
-        app.recover()
-        job.deliver("message", value)
-        fast_forward(app, clock)
-        return job.result(0)
+        j.append(name, value, op_id="event")
+        j.schedule(name, value, op_id="timer", after=timedelta(0))
+        j.fire_timers()
+        event, timer = j.read(name)
+        j.step(("step", name), lambda: value)
+        j.effect(("effect", name), run=lambda: value, request=value)
+        return [event.data, timer.data, j.step(("step", name), unused()), j.result(("effect", name))]
 
     return round_trip
 
 
 @pytest.fixture
-def proofs_and_keys(app: App) -> RoundTrip:
-    @app.effect(once_per=lambda key: key)
-    def lost(key: tuple[str, str, str], value: Any) -> Any:
-        raise TimeoutError
-
-    @lost.reconcile
-    def find(value: Any) -> Any:
-        return Found(value)
-
+def proofs_and_keys(j: Journal) -> RoundTrip:
     def round_trip(value: Any, name: str) -> list[Any]:
-        keys = [(source, name, json.dumps(value)[:200]) for source in ("lookup", "operator")]
-        for key in keys:
-            with contextlib.suppress(EffectUnresolvedError):
-                lost(key, value)
-        (record,) = app.journal.effects(prefix=("lost", "operator", name))
-        assert record.key == ("lost", *keys[1])
-        app.journal.resolve(record.key, Accepted(value), expected_position=record.position, reason="checked")
-        return [lost(key, value) for key in keys]
+        found, resolved = [(source, name, json.dumps(value)[:200]) for source in ("lookup", "operator")]
+        leave_open(j, found)
+        j.effect(found, run=unused(), reconcile=lambda: Found(value))
+        leave_open(j, resolved)
+        (record,) = j.effects(prefix=("operator", name))
+        assert record.key == resolved
+        j.resolve(record.key, Accepted(value), expected_position=record.position, reason="checked")
+        return [j.result(found), j.result(resolved)]
 
     return round_trip
 
 
 @pytest.fixture
-def helpers(app: App) -> Iterator[RoundTrip]:
+def helpers(j: Journal) -> Iterator[RoundTrip]:
     echo = httpx.MockTransport(lambda request: httpx.Response(200, content=request.content))
     with contextlib.closing(sqlite3.connect(":memory:")) as database, httpx.Client(transport=echo) as client:
         sql.install(database)
         changed: set[str] = set()
 
-        @app.effect(once_per=lambda name: name, idempotent="forever")
         def change(name: str, value: Any) -> Any:
             if name in changed:
                 return sql.once(database, lambda: "repeated")
@@ -132,53 +104,23 @@ def helpers(app: App) -> Iterator[RoundTrip]:
             sql.once(database, lambda: value)
             raise TimeoutError
 
-        @app.effect(once_per=lambda name: name)
-        def post(name: str, value: Any) -> Any:
+        def post(value: Any) -> Any:
             request = client.build_request("POST", "https://example.org", content=json.dumps(value))
             return http.send(client, request).json()
 
         def round_trip(value: Any, name: str) -> list[Any]:
             with contextlib.suppress(TimeoutError):
-                change(name, value)
-            return [change(name, value), post(name, value), post(name, value)]
+                j.run_effect(("change", name), lambda: change(name, value))
+            return [
+                j.run_effect(("change", name), lambda: change(name, value)),
+                j.run_effect(("post", name), lambda: post(value)),
+                j.result(("post", name)),
+            ]
 
         yield round_trip
 
 
-@pytest.fixture
-def langgraph(app: App) -> RoundTrip:
-    @at_most_once(app, once_per=lambda name: name)
-    def untyped(name: str, value: Any) -> Any:
-        return value
-
-    @at_most_once(app, once_per=lambda name: name)
-    def typed(name: str, value: Any) -> dict[str, Any]:
-        return value  # type: ignore[no-any-return]  # only called with a dictionary
-
-    @at_most_once(app, once_per=lambda name: name)
-    def command(name: str, value: Any) -> Command:
-        return Command(update=value)
-
-    @at_most_once(app, once_per=lambda name: name)
-    async def lost(name: str, value: Any) -> Any:
-        raise TimeoutError
-
-    @lost.reconcile
-    async def find(value: Any) -> Any:
-        return Found(value)
-
-    def round_trip(value: Any, name: str) -> list[Any]:
-        results = [untyped(name, value), untyped(name, value), asyncio.run(lost(name, value))]
-        if not re.search(r"\d{19}", json.dumps(value)):  # LangGraph cannot serialize an integer of over 64 bits.
-            results.append(command(name, value).update)
-        if isinstance(value, dict):
-            results.append(typed(name, value))
-        return results
-
-    return round_trip
-
-
-@pytest.mark.parametrize("route", ["jobs", "proofs_and_keys", "helpers", "langgraph"])
+@pytest.mark.parametrize("route", ["records", "proofs_and_keys", "helpers"])
 def test_any_json_comes_back_equal(request: pytest.FixtureRequest, route: str) -> None:
     round_trip, names = request.getfixturevalue(route), map(str, itertools.count())
 
@@ -187,31 +129,3 @@ def test_any_json_comes_back_equal(request: pytest.FixtureRequest, route: str) -
         assert {json.dumps(result) for result in round_trip(value, next(names))} == {json.dumps(value)}
 
     check()
-
-
-@pytest.mark.slow(nightly=True)
-@pytest.mark.needs("django 6")
-def test_any_json_comes_back_equal_from_a_django_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    generated: list[Any] = []  # Django runs in another Python, which may lack Hypothesis.
-
-    @for_any_json
-    def collect(value: Any) -> None:
-        generated.append(value)
-
-    collect()
-    tasks = "from django.tasks import task\n@task\ndef echo(value):\n    return value"
-    django_project.write({"shop/tasks.py": tasks, "values.json": json.dumps(generated)})
-    backend = {"BACKEND": "journal.contrib.django.tasks.JournalBackend"}
-    django_project.configure({"LOCATION": "shop.journal"}, TASKS={"default": backend})
-    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
-    program = """
-import django, json
-django.setup()
-from journal.contrib.django import get_app
-from shop.tasks import echo
-with open("values.json") as file:
-    ids = [echo.enqueue(value).id for value in json.load(file)]
-get_app().recover()
-print(json.dumps([[result.args[0], result.return_value] for result in map(echo.get_result, ids)]))
-"""
-    assert json.loads(django_project.run(django_6_python(), "-c", program)) == [[value] * 2 for value in generated]

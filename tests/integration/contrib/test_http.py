@@ -3,17 +3,27 @@
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
+from functools import partial
 from typing import Any
 
 import httpx
 import pytest
 
-from journal import App, EffectFailedError, EffectUnresolvedError, NotPerformed, RetryAfter, current_attempt
+import journal
+from journal import (
+    Accepted,
+    EffectFailedError,
+    EffectUnresolvedError,
+    Intent,
+    Journal,
+    NotPerformed,
+    RetryAfter,
+    current_attempt,
+)
 from journal.contrib import http
-from journal.testing import ManualClock, fast_forward
 from tests.support.http_server import TLS, Server, serve
 from tests.support.postgres import free_port
 
@@ -66,16 +76,25 @@ def server() -> Iterator[Server]:
     yield from serve()
 
 
+def attempt(run: Callable[[], object], **options: Any) -> object:
+    """Make the first attempt of an effect in a new journal."""
+    with journal.open(":memory:") as j:
+        return j.effect("ship", run=run, **options)
+
+
+async def attempt_async(run: Callable[[], Awaitable[object]], **options: Any) -> object:
+    async with journal.open_async(":memory:") as j:
+        return await j.effect("ship", run=run, **options)
+
+
 @pytest.fixture(params=["sync", "async"])
-def post(request: pytest.FixtureRequest, app: App, server: Server) -> Post:
+def post(request: pytest.FixtureRequest, server: Server) -> Post:
     """Return a function that makes one attempt with the given client options, and returns the status or the error."""
 
-    @app.effect(once_per=lambda: 1, exclude=["url", "options"])
     def send(url: str, options: dict[str, Any]) -> int:
         with httpx.Client(verify=TLS, trust_env=False, **options) as client:
             return http.send(client, client.build_request("POST", url, content=b"order")).status_code
 
-    @app.effect(once_per=lambda: 1, exclude=["url", "options"])
     async def send_async(url: str, options: dict[str, Any]) -> int:
         async with httpx.AsyncClient(verify=TLS, trust_env=False, **options) as client:
             return (await http.send_async(client, client.build_request("POST", url, content=b"order"))).status_code
@@ -83,11 +102,18 @@ def post(request: pytest.FixtureRequest, app: App, server: Server) -> Post:
     def post(url: str = server.url, **options: Any) -> object:
         options.setdefault("timeout", 60)
         try:
-            return send(url, options) if request.param == "sync" else asyncio.run(send_async(url, options))
-        except NotPerformed as error:
-            return error
-        except EffectUnresolvedError as error:
-            return error.__cause__
+            if request.param == "sync":
+                outcome = attempt(partial(send, url, options))
+            else:
+                outcome = asyncio.run(attempt_async(partial(send_async, url, options)))
+        except (EffectFailedError, EffectUnresolvedError) as error:
+            failure = error
+        else:
+            assert isinstance(outcome, Accepted)
+            return outcome.proof
+        may_run_again = isinstance(failure, EffectFailedError)
+        assert may_run_again == isinstance(failure.__cause__, NotPerformed)
+        return failure.__cause__
 
     return post
 
@@ -96,67 +122,58 @@ def unreachable() -> str:
     return f"http://127.0.0.1:{free_port()}"
 
 
-def test_job_retries_under_one_key_until_the_request_succeeds(app: App, clock: ManualClock, server: Server) -> None:
+def test_recover_retries_under_one_key_until_the_request_succeeds(j: Journal, server: Server) -> None:
     request = httpx.Request("POST", server.url, content=b"order")
 
-    @app.effect(idempotent="forever")
     def ship() -> str:
         with httpx.Client(verify=TLS) as client:
             http.send(client, request)
         return current_attempt().idempotency_key
 
-    @app.handler
-    def orders(order: int) -> str:
-        return ship()
-
     server.script = [429, "close after the body", 503]
-    job = orders.submit(7, id="7")
-    fast_forward(app, clock)
+    j.append("orders", "placed", op_id="7")
+    for _ in range(5):
+        j.recover(intents=lambda _: [Intent("ship", ship, idempotent="forever")])
 
-    assert server.keys == [job.result()] * 4
+    assert server.keys == [j.result("ship")] * 4
     assert "Idempotency-Key" not in request.headers
 
 
-def test_request_with_its_own_key_parks_the_job(app: App, server: Server) -> None:
-    @app.effect
+def test_request_with_its_own_key_is_not_sent(j: Journal, server: Server) -> None:
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url, headers={"Idempotency-Key": "mine"}))
 
-    @app.handler
-    def orders(order: int) -> None:
-        ship()
+    with pytest.raises(EffectFailedError, match="the request has another"):
+        j.effect("ship", run=ship)
 
-    job = orders.submit(7, id="7")
-    app.recover()
-
-    assert (job.info().status, job.info().reason, server.keys) == ("parked", "error", [])
-    assert "the request has another" in str(job.info().error)
+    assert server.keys == []
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("error, outcome", [(ConnectionError, EffectUnresolvedError), (NotPerformed, NotPerformed)])
+@pytest.mark.parametrize(
+    "error, outcome", [(ConnectionError, EffectUnresolvedError), (NotPerformed, EffectFailedError)]
+)
 def test_declared_error_after_a_success_is_an_unknown_outcome(
-    app: App, server: Server, is_async: bool, error: type[Exception], outcome: type[Exception]
+    server: Server, is_async: bool, error: type[Exception], outcome: type[Exception]
 ) -> None:
-    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url))
         raise error
 
-    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
     async def ship_async() -> None:
         async with httpx.AsyncClient(verify=TLS) as client:
             await http.send_async(client, client.build_request("POST", server.url))
         raise error
 
     server.script = [200]
+    options = {"not_performed": ConnectionError}
     with pytest.raises(outcome):
-        asyncio.run(ship_async()) if is_async else ship()
+        asyncio.run(attempt_async(ship_async, **options)) if is_async else attempt(ship, **options)
 
 
-def test_low_level_effect_takes_not_performed_only_until_a_request_has_succeeded(app: App, server: Server) -> None:
+def test_low_level_effect_takes_not_performed_only_until_a_request_has_succeeded(j: Journal, server: Server) -> None:
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url))
@@ -164,13 +181,12 @@ def test_low_level_effect_takes_not_performed_only_until_a_request_has_succeeded
 
     server.script = [422, 200]
     with pytest.raises(EffectFailedError):
-        app.journal.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
+        j.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
     with pytest.raises(EffectUnresolvedError):
-        app.journal.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
+        j.effect("ship", run=ship, not_performed=(http.Rejected, KeyError))
 
 
-def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> None:
-    @app.effect(once_per=lambda: 1, permanent=http.Rejected)
+def test_rejection_is_final_if_declared_permanent(j: Journal, server: Server) -> None:
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", f"{server.url}/secret-path"))
@@ -178,7 +194,7 @@ def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> N
     server.script = [422]
     for _ in range(2):
         with pytest.raises(EffectFailedError, match=r"^Rejected: 422 Unprocessable \w+ from 127\.0\.0\.1: 'reason'"):
-            ship()
+            j.effect("ship", run=ship, permanent=http.Rejected)
 
     assert len(server.keys) == 1
 
@@ -212,7 +228,7 @@ def test_only_a_refusal_proves_that_a_sent_request_was_not_performed(
     assert len(server.keys) == 1
 
 
-def test_status_alone_decides_if_the_body_is_not_read(app: App, server: Server) -> None:
+def test_status_alone_decides_if_the_body_is_not_read(j: Journal, server: Server) -> None:
     def send() -> bool:
         with httpx.Client(verify=TLS, trust_env=False) as client:
             request = client.build_request("POST", server.url, content=b"order")
@@ -220,7 +236,7 @@ def test_status_alone_decides_if_the_body_is_not_read(app: App, server: Server) 
 
     server.script = ["close in the body"]
 
-    assert app.journal.run_effect("order", send) is True
+    assert j.run_effect("order", send) is True
 
 
 def test_read_timeout_is_an_unknown_outcome(post: Post, server: Server) -> None:
@@ -279,20 +295,19 @@ def test_retry_after_accepts_a_date(post: Post, server: Server) -> None:
     assert 3600 < outcome.delay <= 7200
 
 
-def test_connection_that_the_server_closed(app: App, server: Server) -> None:
+def test_connection_that_the_server_closed(j: Journal, server: Server) -> None:
     """If it closed before the request, httpx connects again. If it closes later, the outcome is unknown."""
     with httpx.Client(verify=TLS) as client:
 
-        @app.effect(once_per=lambda order: order)
-        def ship(order: int) -> int:
+        def ship() -> int:
             return http.send(client, client.build_request("POST", server.url)).status_code
 
         server.script = ["answer and close", 201, "close after the body"]
-        assert ship(1) == 200
+        assert j.effect(("ship", 1), run=ship) == Accepted(200, "run")
         assert server.disconnected.wait(60)
-        assert ship(2) == 201
+        assert j.effect(("ship", 2), run=ship) == Accepted(201, "run")
         with pytest.raises(EffectUnresolvedError):
-            ship(3)
+            j.effect(("ship", 3), run=ship)
 
 
 @pytest.mark.parametrize("first", ["close after the body", 503, 200])
@@ -345,10 +360,11 @@ def test_refused_token_after_a_server_error_proves_nothing(post: Post, server: S
 
 
 @pytest.mark.parametrize("status, expected", [(404, http.Rejected), (429, RetryAfter), (500, httpx.HTTPStatusError)])
-def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Server, status: int, expected: type) -> None:
+def test_hook_that_raises_for_the_status_changes_nothing(
+    j: Journal, server: Server, status: int, expected: type
+) -> None:
     events: list[str] = []
 
-    @app.effect(once_per=lambda: 1, idempotent="forever")
     def ship() -> None:
         with httpx.Client(verify=TLS, event_hooks={"response": [httpx.Response.raise_for_status]}) as client:
             extensions = {"trace": lambda event, _: events.append(event)}
@@ -356,35 +372,16 @@ def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Serve
 
     server.script = [status]
     with pytest.raises((httpx.HTTPStatusError, RetryAfter)) as caught:
-        ship()
+        j.run_effect("ship", ship)
 
     assert caught.type is expected
     assert "http11.send_request_body.complete" in events
 
 
-def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
-    @app.effect(idempotent="forever")
-    def ship() -> None:
-        client: Any = httpx.AsyncClient(verify=TLS)
-        http.send(client, httpx.Request("POST", server.url))
-
-    @app.handler
-    def orders(order: int) -> None:
-        ship()
-
-    job = orders.submit(7, id="7")
-    app.recover()
-
-    assert (job.info().reason, job.info().error) == (
-        "error",
-        "TypeError: http.send() needs an httpx.Client, not AsyncClient",
-    )
-
-
 @pytest.mark.parametrize(
     "mistake, message",
     [
-        ("async client", "not AsyncClient"),
+        ("async client", "TypeError: .* needs an httpx.Client, not AsyncClient"),
         ("closed client", "closed client"),
         ("URL", "not str"),
         ("no scheme", "without a scheme"),
@@ -393,7 +390,7 @@ def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
     ],
 )
 def test_invalid_argument_is_an_error_and_a_retry_sends_once(
-    app: App, server: Server, mistake: str, message: str
+    j: Journal, server: Server, mistake: str, message: str
 ) -> None:
     client, closed = httpx.Client(verify=TLS), httpx.Client(verify=TLS)
     closed.close()
@@ -406,36 +403,24 @@ def test_invalid_argument_is_an_error_and_a_retry_sends_once(
         "line break": (client, httpx.Request("POST", server.url, headers={"Authorization": "Bearer secret\n"})),
         "empty token": (client, httpx.Request("POST", server.url, headers={"Authorization": "Bearer "})),
     }
-    arguments = [mistakes[mistake], (client, request)]
 
-    @app.effect
-    def ship() -> None:
-        http.send(*arguments.pop(0))
-
-    @app.handler
-    def orders(order: int) -> None:
-        ship()
-
-    job = orders.submit(7, id="7")
+    # No provider has refused anything, which is why `permanent` must not apply.
+    with pytest.raises(EffectFailedError, match=message):
+        j.effect("ship", run=lambda: http.send(*mistakes[mistake]), permanent=(TypeError, ValueError))
     with client:
-        app.recover()
-        assert job.info().reason == "error"
-        assert message in str(job.info().error)
-        job.retry()
-        app.recover()
+        j.effect("ship", run=lambda: http.send(client, request).status_code)
 
-    assert (job.info().status, server.bodies) == ("completed", [b"order"])
+    assert server.bodies == [b"order"]
 
 
-def test_declared_error_after_the_request_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(once_per=lambda: 1, not_performed=httpx.TransportError)
+def test_declared_error_after_the_request_is_an_unknown_outcome(j: Journal, server: Server) -> None:
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url))
 
     server.script = ["close after the body"]
     with pytest.raises(EffectUnresolvedError):
-        ship()
+        j.effect("ship", run=ship, not_performed=httpx.TransportError)
 
 
 class Untraced(Retrying):

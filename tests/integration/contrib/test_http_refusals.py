@@ -12,27 +12,32 @@ import httpx
 import pytest
 
 import journal
-from journal import Accepted, EffectFailedError, EffectUncertainError, Intent, Journal, NotPerformed, Retry, Uncertain
+from journal import Accepted, Intent, Journal, NotPerformed, Retry, Uncertain
 from journal.contrib import http
-from journal.testing import ManualClock, fast_forward
-from tests.support.apps import DAY, Crash, Service, by_order, status
+from journal.testing import ManualClock
+from tests.support.async_adapter import AsyncFacade
 from tests.support.http_server import TLS, Server, serve
-from tests.support.restores import Placed, Shop
+from tests.support.restores import JournalShop, Placed
+from tests.support.stubs import Stub
 from tests.support.threads import wait_until
 
 Charge = Callable[..., str]
 
-LENIENT: dict[str, Any] = {
-    "idempotent": DAY,
-    "permanent": http.Rejected,
-    "once_per": by_order,
-    "on_uncertain": "continue",
-    "on_exhausted": "raise",
-}
-KEY = ("charge", 1)
-ALL_RETRIES = (0, 100, 100, 100, 100, 100)
+DAY = 86_400
 
 on_lmdb = pytest.mark.parametrize("new_journal_location", ["lmdb"], indirect=True)
+
+
+class Crash(BaseException):
+    """Ends a call as the death of its process would."""
+
+
+@pytest.fixture(params=["sync", "async"])
+def j(request: pytest.FixtureRequest, new_journal_location: Callable[[], Any], clock: ManualClock) -> Iterator[Journal]:
+    with closing(AsyncFacade()) as facade:
+        open_journal: Any = facade.open if request.param == "async" else journal.open
+        with closing(open_journal(new_journal_location(), clock=clock, grace=0)) as j:
+            yield j
 
 
 @pytest.fixture
@@ -51,16 +56,21 @@ def charge(server: Server) -> Charge:
     return charge
 
 
-def checkout(service: Service, charge: Charge, lookup: Any = None) -> Any:
-    effect = service.effect(charge, lookup, **LENIENT)
+def checkout(j: Journal, charge: Charge, lookup: Callable[[], object] | None = None, *, passes: int = 1) -> str:
+    """Recover an order, even past an uncertain charge. Return why the last pass stopped, or the charge's outcome."""
+    j.append("orders", 1, op_id="a")
+    intent = Intent("charge", charge, lookup, idempotent=DAY, permanent=http.Rejected, on_uncertain="continue")
+    for _ in range(passes):
+        stopped = j.recover(intents=lambda _: [intent]).stopped
+    if stopped:
+        return f"stopped: {stopped.reason}"
+    (record,) = j.effects()
+    return "declined" if record.reason == "permanent" else record.phase
 
-    async def fulfil(order: int) -> Any:
-        try:
-            return await effect(order)
-        except EffectFailedError:
-            return "declined"
 
-    return service.handler(fulfil)
+def resolve(j: Journal, outcome: Accepted[str] | NotPerformed | Uncertain) -> None:
+    (record,) = j.effects()
+    j.resolve(record.key, outcome, expected_position=record.position, reason="checked")
 
 
 def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
@@ -74,122 +84,116 @@ def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
 @pytest.mark.parametrize(
     "script, result",
     [
-        ([502, 404, 200], "paid"),
-        (["stay silent", 401, 200], "paid"),
-        ([502, 429, 403, 200], "paid"),
+        ([502, 404, 200], "accepted"),
+        (["stay silent", 401, 200], "accepted"),
+        ([502, 429, 403, 200], "accepted"),
         ([502, 400], "declined"),
         ([502, 402], "declined"),
         ([502, 404, 422], "declined"),
-        ([407, 200], "paid"),
+        ([407, 200], "accepted"),
         ([403], "declined"),
         ([404], "declined"),
         ([429, 404], "declined"),
-        ([502, 502, 502], None),
     ],
 )
 def test_only_a_refusal_of_the_content_is_final_after_an_unknown_outcome(
-    service: Service, server: Server, charge: Charge, script: list[int | str], result: str | None
+    j: Journal, server: Server, charge: Charge, script: list[int | str], result: str
 ) -> None:
     server.script += script
-    job = checkout(service, charge).submit(1, id="a")
-    service.recover()
+    checkout(j, charge)
     wait_until(lambda: server.keys)  # A timeout can expire before the server has read the request.
-    service.recover(*ALL_RETRIES)
-    assert job.result(0) == result
+    assert checkout(j, charge, passes=len(script)) == result
     assert server.keys == server.keys[:1] * len(script)
 
 
-def test_jobs_that_share_a_refused_key_park_until_a_retry(service: Service, server: Server, charge: Charge) -> None:
-    server.script += [502, 404, 502, 502, 502, 502]
-    fulfil = checkout(service, charge)
-    jobs = []
-    for name in ("gets the refusal", "gets only 502"):
-        job = fulfil.submit(1, id=name)
-        jobs.append(job)
-        service.recover(*ALL_RETRIES)
-        assert status(job) == ("parked", "retries-exhausted")
-        assert "an earlier attempt may have happened" in job.info().error
-    for job in jobs:
-        job.retry()
-        service.recover()
-        assert job.result(0) == "paid"
-    assert len(server.keys) == 7
+@pytest.mark.parametrize(
+    "status, result", [(401, "stopped: uncertain"), (404, "stopped: uncertain"), (502, "uncertain")]
+)
+def test_refusal_between_unknown_outcomes_stops_recovery_once_the_key_has_expired(
+    j: Journal, clock: ManualClock, server: Server, charge: Charge, status: int, result: str
+) -> None:
+    server.script += [502, status, 502]
+    assert checkout(j, charge, passes=3) == "stopped: failed"
+
+    clock.advance(DAY)
+    assert checkout(j, charge, passes=2) == result
+    assert len(server.keys) == 3
 
 
 @on_lmdb
 @pytest.mark.parametrize(
-    "answer, after_attempts, after_window",
+    "answer, result",
     [
-        ("found", "found", "found"),
-        (NotPerformed("no charge"), "declined", "declined"),
-        (None, "retries-exhausted", "uncertain"),
-        (ConnectionError(), "retries-exhausted", "uncertain"),
+        ("found", "accepted"),
+        (NotPerformed("no charge"), "declined"),
+        (None, "stopped: uncertain"),
+        (ConnectionError(), "stopped: unresolved"),
     ],
 )
-@pytest.mark.parametrize("has_window_ended", [False, True])
-def test_refused_job_parks_unless_its_lookup_settles_the_effect(
-    service: Service,
+def test_refusal_stops_recovery_unless_the_lookup_settles_the_effect(
+    j: Journal, clock: ManualClock, server: Server, charge: Charge, answer: object, result: str
+) -> None:
+    server.script += [502, 404, 404]
+    lookup = Stub(answer)
+    assert checkout(j, charge, lookup, passes=2) == "stopped: failed"
+
+    clock.advance(DAY)
+    assert checkout(j, charge, lookup, passes=2) == result
+
+
+@on_lmdb
+@pytest.mark.parametrize("pause, reason", [(100, "failed"), (DAY, "uncertain")])
+@pytest.mark.parametrize(
+    "outcome, result", [(Accepted("found"), "accepted"), (NotPerformed("no"), "declined"), (Uncertain(), "uncertain")]
+)
+def test_resolving_a_refused_effect_lets_recovery_continue(
+    j: Journal,
+    clock: ManualClock,
     server: Server,
     charge: Charge,
     *,
-    answer: object,
-    after_attempts: str,
-    after_window: str,
-    has_window_ended: bool,
+    pause: int,
+    reason: str,
+    outcome: Any,
+    result: str,
 ) -> None:
-    def find(_: int) -> object:
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+    server.script += [502, 404, 404, 404]
+    checkout(j, charge, passes=2)
+    clock.advance(pause)
+    assert checkout(j, charge) == f"stopped: {reason}"
 
-    server.script += [502, 404, 404]
-    job = checkout(service, charge, find).submit(1, id="a")
-    service.recover(0, 100, DAY if has_window_ended else 0, *ALL_RETRIES)
-    info = job.info()
-    assert (info.reason or info.result) == (after_window if has_window_ended else after_attempts)
+    resolve(j, outcome)
+    assert checkout(j, charge) == result
 
 
 @on_lmdb
-@pytest.mark.parametrize("pause, reason", [(100, "retries-exhausted"), (DAY, "uncertain")])
-@pytest.mark.parametrize(
-    "outcome, result", [(Accepted("found"), "found"), (NotPerformed("no"), "declined"), (Uncertain(), None)]
-)
-def test_resolving_a_refused_effect_continues_its_jobs(
-    service: Service, server: Server, charge: Charge, *, pause: int, reason: str, outcome: object, result: str | None
+def test_refusal_before_a_resolution_no_longer_stops_recovery(
+    j: Journal, clock: ManualClock, server: Server, charge: Charge
 ) -> None:
-    server.script += [502] + [404] * 6
-    fulfil = checkout(service, charge)
-    first = fulfil.submit(1, id="a")
-    service.recover(0, 100, pause)
-    second = fulfil.submit(1, id="b")
-    service.recover(*ALL_RETRIES)
-    assert status(first) == status(second) == ("parked", reason)
-    service.resolve(KEY, outcome)
-    service.recover(*ALL_RETRIES)
-    assert first.result(0) == second.result(0) == result
+    server.script += [502, 404, 502]
+    checkout(j, charge, passes=2)
+    resolve(j, NotPerformed("no"))
+    checkout(j, charge)
+
+    clock.advance(DAY)
+    assert checkout(j, charge) == "uncertain"
 
 
-@on_lmdb
-def test_refusal_before_a_resolution_no_longer_parks_the_job(service: Service, server: Server, charge: Charge) -> None:
-    server.script += [502, 404, 404, 502, 502, 502]
-    job = checkout(service, charge).submit(1, id="a")
-    service.recover(*ALL_RETRIES)
-    service.resolve(KEY, NotPerformed("no"))
-    service.recover(*ALL_RETRIES)
-    assert job.result(0) is None
+def test_refused_direct_call_raises_until_it_is_resolved(
+    j: Journal, clock: ManualClock, server: Server, charge: Charge
+) -> None:
+    def call() -> str:
+        return j.run_effect("charge", charge, idempotent=DAY, permanent=http.Rejected)
 
-
-def test_refused_direct_call_raises_until_it_is_resolved(service: Service, server: Server, charge: Charge) -> None:
     server.script += [502, 404]
-    effect = service.effect(charge, **LENIENT)
     for expected in (httpx.HTTPStatusError, http.Rejected):
         with pytest.raises(expected):
-            service.finish(effect(1))
-    service.recover(DAY)
-    with pytest.raises(EffectUncertainError):
-        service.finish(effect(1))
-    service.resolve(KEY, Uncertain())
-    assert service.finish(effect(1)) is None
+            call()
+    clock.advance(DAY)
+    with pytest.raises(journal.EffectUnresolvedError):
+        call()
+    resolve(j, Accepted("found"))
+    assert call() == "found"
 
 
 def test_refusal_after_a_crash_is_retried(tmp_path: Path, server: Server, charge: Charge) -> None:
@@ -207,24 +211,26 @@ def test_refusal_after_a_crash_is_retried(tmp_path: Path, server: Server, charge
         assert j.recover(intents=partial(charge_and_ship, charge)).ran == 2
 
 
-@pytest.mark.parametrize("lost", [[200], [502, 404]])
+@pytest.mark.parametrize("lost, refusal", [([200], 404), ([200], 400), ([502, 404], 404)])
 def test_refusal_after_a_lost_attempt_is_retried(
-    tmp_path: Path, new_journal_location: Callable[[], str], server: Server, charge: Charge, lost: list[int]
+    tmp_path: Path,
+    new_journal_location: Callable[[], str],
+    server: Server,
+    charge: Charge,
+    lost: list[int],
+    refusal: int,
 ) -> None:
-    server.script += [*lost, 404, 200]
+    def recover_twice() -> None:
+        for _ in range(2):
+            shop.j.recover(intents=lambda _: [Intent("charge", charge, idempotent=DAY, permanent=http.Rejected)])
+
+    server.script += [*lost, refusal, 200]
     with ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [new_journal_location()])
-        effect = shop.app.effect(retry=Retry(attempts=2), **LENIENT)(charge)
-
-        @shop.app.handler
-        def fulfil(order: int) -> Any:
-            return effect(order)
-
-        job = fulfil.submit(1, id="a")
-        shop.lose(lambda: fast_forward(shop.app, shop.clock))
+        shop = JournalShop(tmp_path, stack, [new_journal_location()])
+        shop.lose(recover_twice)
         shop.j.confirm_restored(logs=shop.logs)
-        fast_forward(shop.app, shop.clock)
-        assert job.result(0) == "paid"
+        recover_twice()
+        assert shop.j.result("charge") == "paid"
     assert server.script == []
 
 
@@ -277,7 +283,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
     server: Server, charge: Charge, tmp_path: Path
 ) -> None:
     with ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
+        shop = JournalShop(tmp_path, stack, [tmp_path / "restored"])
         shop.lose(lambda: shop.j.effect("mail", run=shop.send))
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.append("new", Placed(), op_id="1")
@@ -306,57 +312,36 @@ def test_events_wait_until_the_credentials_are_renewed(j: Journal, server: Serve
     assert [int(body) for body in server.bodies] == [0, 0, 0, *range(20)]
 
 
-@pytest.mark.parametrize("service", ["sync"], indirect=True)
-def test_jobs_wait_until_the_credentials_are_renewed(service: Service, server: Server, charge: Charge) -> None:
-    effect = service.effect(charge, permanent=http.Rejected, retry=Retry(attempts=1))
-    fulfil = service.calling(effect, permanent=EffectFailedError)
-    jobs = [fulfil.submit(order, id=str(order)) for order in range(20)]
-    server.script = [401] * 20
-    service.recover()
-    assert {status(job) for job in jobs} == {("parked", "retries-exhausted")}
-
-    for job in jobs:
-        job.retry()
-    service.recover()
-    assert {job.result(0) for job in jobs} == {"paid"}
-    assert sorted(int(body) for body in server.bodies[20:]) == list(range(20))
-
-
-def test_expired_credentials_after_an_unknown_outcome_park_the_job(
-    service: Service, server: Server, charge: Charge
-) -> None:
+def test_expired_credentials_after_an_unknown_outcome_are_not_final(j: Journal, server: Server, charge: Charge) -> None:
     server.script = [502, 401, 401]
-    job = checkout(service, charge).submit(1, id="a")
-    service.recover(*ALL_RETRIES)
-    assert status(job) == ("parked", "retries-exhausted")
+    assert checkout(j, charge, passes=3) == "stopped: failed"
+    assert checkout(j, charge) == "accepted"
 
 
 @on_lmdb
-def test_own_subclass_is_final_for_expired_credentials(service: Service, server: Server, charge: Charge) -> None:
+def test_own_subclass_is_final_for_expired_credentials(j: Journal, server: Server, charge: Charge) -> None:
     class RevokedError(http.Rejected):
         pass
 
-    def charge_as_customer(order: int) -> str:
+    def charge_as_customer() -> str:
         try:
-            return charge(order)
+            return charge()
         except http.Rejected as error:
             raise RevokedError("revoked", request=error.request, response=error.response) from error
 
     server.script = [401]
-    job = checkout(service, charge_as_customer).submit(1, id="a")
-    service.recover()
-    assert job.result(0) == "declined"
+    assert checkout(j, charge_as_customer) == "declined"
 
 
 @on_lmdb
 def test_expired_credentials_after_a_successful_request_do_not_repeat_it(
-    service: Service, server: Server, charge: Charge
+    j: Journal, server: Server, charge: Charge
 ) -> None:
-    def charge_and_fetch_receipt(order: int) -> None:
-        charge(order)
+    def charge_and_fetch_receipt() -> None:
+        charge()
         raise http.Rejected("expired", request=httpx.Request("GET", server.url), response=httpx.Response(401))
 
-    job = service.job(service.effect(charge_and_fetch_receipt, permanent=http.Rejected))
-    service.recover(*ALL_RETRIES)
-    assert status(job) == ("parked", "uncertain")
+    with pytest.raises(journal.EffectUnresolvedError):
+        j.effect("charge", run=charge_and_fetch_receipt, permanent=http.Rejected)
+    assert j.effect("charge", run=charge_and_fetch_receipt, permanent=http.Rejected) == Uncertain()
     assert len(server.keys) == 1

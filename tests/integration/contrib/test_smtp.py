@@ -17,10 +17,19 @@ import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP
 
-from journal import App, Committed, EffectFailedError, EffectUnresolvedError, Intent, Job, Journal, NotPerformed
+import journal
+from journal import (
+    Accepted,
+    Committed,
+    EffectFailedError,
+    EffectUnresolvedError,
+    Intent,
+    Journal,
+    NotPerformed,
+    Retry,
+    Uncertain,
+)
 from journal.contrib import smtp, sql
-from journal.testing import ManualClock, fast_forward
-from tests.support.apps import Service
 from tests.support.postgres import free_port
 
 STEPS = {"greeting": "220", "EHLO": "250 HELP", "MAIL": "250 sender", "RCPT": "250 recipient", "DATA": "354"}
@@ -99,10 +108,16 @@ def server() -> Iterator[Server]:
 
 
 @pytest.fixture
-def send(app: App, server: Server) -> Send:
-    @app.effect(once_per=lambda number: number, exclude=["message", "connection"])
+def send(j: Journal, server: Server) -> Send:
+    """Return a function that makes one attempt. If the journal records a failure, it raises the helper's own error."""
+
     def send(message: EmailMessage, connection: Any = server.connect, number: int = 1) -> str:
-        return smtp.send(connection, message)
+        try:
+            outcome = j.effect(("mail", number), run=lambda: smtp.send(connection, message))
+        except EffectFailedError as error:
+            raise error.__cause__ or error from None
+        assert isinstance(outcome, Accepted)
+        return outcome.proof
 
     return send
 
@@ -114,14 +129,6 @@ def new_message(text: str = "Thanks", **headers: str) -> EmailMessage:
             message[name.replace("_", "-")] = value
     message.set_content(text)
     return message
-
-
-def submit_call(app: App, effect: Callable[[], object]) -> Job[None]:
-    @app.handler
-    def welcome(user: str) -> None:
-        effect()
-
-    return welcome.submit("ann", id="ann")
 
 
 @pytest.mark.parametrize("fault", ["disconnect", "stay silent", "451 later", "550 never", "garbage"])
@@ -193,27 +200,31 @@ def test_failed_quit_does_not_hide_the_success(send: Send, server: Server, fault
     assert send(new_message()) == server.messages()[0]["Message-ID"]
 
 
-def test_job_sends_one_message_despite_refusals(app: App, clock: ManualClock, server: Server) -> None:
-    @app.effect
+def test_async_consumer_sends_one_message_despite_refusals(server: Server) -> None:
     async def mail() -> str:
         return await asyncio.to_thread(smtp.send, server.connect, new_message())
 
-    @app.handler
-    async def welcome(user: str) -> str:
-        return await mail()
+    def intents(_: Committed) -> list[Intent]:
+        return [Intent("mail", mail, idempotent=False)]
+
+    async def welcome() -> object:
+        async with journal.open_async(":memory:") as j, j.consumer("mails", intents=intents, retry=Retry(initial=0.01)):
+            event = await j.append("users", "ann", op_id="ann")
+            await j.wait_for_cursor("mails", event.position)
+            return await j.result("mail")
 
     server.faults = {STEPS["greeting"]: "421 busy", STEPS["RCPT"]: "450 greylisted", FINAL: "452 full"}
-    job = welcome.submit("ann", id="ann")
-    fast_forward(app, clock)
+    message_id = asyncio.run(welcome())
 
-    assert [message["Message-ID"] for message in server.messages()] == [job.result()]
+    assert [message["Message-ID"] for message in server.messages()] == [message_id]
 
 
-def test_repeated_attempt_has_the_same_message_id(app: App, server: Server) -> None:
+def test_repeated_attempt_has_the_same_message_id(j: Journal, server: Server) -> None:
     message = new_message(Message_ID="<random@example.org>")
-    mail = app.effect(name="mail", once_per=lambda n: n, idempotent="forever")(
-        lambda n: smtp.send(server.connect, message)
-    )
+
+    def mail(number: int) -> str:
+        return j.run_effect(("mail", number), lambda: smtp.send(server.connect, message))
+
     server.faults = {FINAL: "disconnect"}
 
     with pytest.raises(smtplib.SMTPServerDisconnected):
@@ -317,20 +328,6 @@ def test_events_wait_until_the_login_works(j: Journal, server: Server) -> None:
     assert [int(message["Subject"]) for message in server.messages()] == list(range(20))
 
 
-@pytest.mark.parametrize("service", ["sync"], indirect=True)
-def test_jobs_wait_until_the_login_works(service: Service, server: Server) -> None:
-    fulfil = service.calling(service.effect(partial(send_receipt, server), permanent=REFUSALS))
-    for order in range(20):
-        fulfil.submit(order, id=str(order))
-    server.requires_login = True
-    service.recover()
-    assert server.envelopes == []
-
-    server.requires_login = False
-    service.recover(100)
-    assert sorted(int(message["Subject"]) for message in server.messages()) == list(range(20))
-
-
 def test_refused_content_holds_up_no_other_event(j: Journal, server: Server) -> None:
     j.append_all("orders", [(str(order), order) for order in range(3)])
     server.faults = {FINAL: "552 too large"}
@@ -347,15 +344,15 @@ def test_refused_content_has_the_attributes_of_smtplib(send: Send, server: Serve
     assert (raised.value.smtp_code, raised.value.smtp_error) == (552, b"too large")
 
 
-def test_address_that_the_server_does_not_support_can_be_permanent(app: App, server: Server) -> None:
-    @app.effect(once_per=lambda to: to, permanent=REFUSALS)
-    def greet(to: str) -> str:
-        return smtp.send(server.connect, new_message(To=to))
+def test_address_that_the_server_does_not_support_can_be_permanent(j: Journal, server: Server) -> None:
+    def greet(to: str) -> object:
+        return j.effect(to, run=lambda: smtp.send(server.connect, new_message(To=to)), permanent=REFUSALS)
 
     server.supports_utf8 = False
-    with pytest.raises(EffectFailedError, match="needs SMTPUTF8"):
+    with pytest.raises(EffectFailedError, match="needs SMTPUTF8") as raised:
         greet("jörg@example.org")
-    assert greet("ann@example.org")
+    assert raised.value.record.reason == "permanent"
+    assert isinstance(greet("ann@example.org"), Accepted)
 
 
 @pytest.mark.parametrize(
@@ -390,71 +387,57 @@ def test_failed_login_is_a_plain_not_performed(send: Send) -> None:
 # The rules for all helpers
 
 
-def test_helper_outside_an_effect_raises(app: App, server: Server) -> None:
-    step = app.step(name="step", once_per=lambda: 1)(lambda: smtp.send(server.connect, new_message()))
-
+def test_helper_outside_an_effect_raises(j: Journal, server: Server) -> None:
     with pytest.raises(RuntimeError, match=r"smtp\.send\(\) was called outside an effect"):
-        step()
+        j.step("mail", lambda: smtp.send(server.connect, new_message()))
 
 
-def test_helper_in_a_lookup_raises(app: App, clock: ManualClock, server: Server) -> None:
+def test_helper_in_a_lookup_raises(j: Journal, server: Server) -> None:
     """Its `NotPerformed` would make the effect run again."""
-
-    @app.effect
-    def mail() -> str:
-        return smtp.send(server.connect, new_message())
-
-    @mail.reconcile
-    def ask() -> str:
-        return smtp.send(server.connect, new_message(To=""))
-
+    mail = partial(smtp.send, server.connect, new_message())
+    ask = partial(smtp.send, server.connect, new_message(To=""))
     server.faults = {FINAL: "disconnect"}
-    job = submit_call(app, mail)
-    fast_forward(app, clock)
 
-    assert "was called in a lookup" in str(job.info().error)
+    for problem in ("SMTPServerDisconnected", "was called in a lookup"):
+        with pytest.raises(EffectUnresolvedError, match=problem):
+            j.effect("mail", run=mail, reconcile=ask, grace=0)
+
     assert len(server.envelopes) == 1
 
 
-def test_second_helper_in_an_attempt_raises(app: App, clock: ManualClock, server: Server) -> None:
+def test_second_helper_in_an_attempt_raises(j: Journal, server: Server) -> None:
     """Its `NotPerformed` would repeat the first one."""
 
-    @app.effect
     def mail() -> None:
         smtp.send(server.connect, new_message())
         with contextlib.closing(sqlite3.connect(":memory:")) as db, pytest.raises(RuntimeError):
             sql.once(db, lambda: None)
         smtp.send(server.connect, new_message(To=""))
 
-    job = submit_call(app, mail)
-    fast_forward(app, clock)
+    with pytest.raises(EffectUnresolvedError, match=r"has already called smtp\.send\(\)"):
+        j.effect("mail", run=mail, permanent=RuntimeError)
 
-    assert (job.info().reason, len(server.envelopes)) == ("uncertain", 1)
-    assert "has already called smtp.send()" in str([event.error for event in app.journal.history(job.info().key or "")])
+    assert j.effect("mail", run=mail) == Uncertain()
+    assert len(server.envelopes) == 1
 
 
-@pytest.mark.parametrize("fault, status", [("550 no such user", "parked"), ("450 mailbox busy", "waiting")])
-def test_refused_recipient_can_be_declared_permanent(app: App, server: Server, fault: str, status: str) -> None:
-    @app.effect(permanent=smtplib.SMTPRecipientsRefused)
-    def greet() -> str:
-        return smtp.send(server.connect, new_message())
-
+@pytest.mark.parametrize("fault, reason", [("550 no such user", "permanent"), ("450 mailbox busy", "not-performed")])
+def test_refused_recipient_can_be_declared_permanent(j: Journal, server: Server, fault: str, reason: str) -> None:
     server.faults = {STEPS["RCPT"]: fault}
-    job = submit_call(app, greet)
-    app.recover()
 
-    assert job.info().status == status
-    assert fault in str(job.info().error)
+    with pytest.raises(EffectFailedError, match=fault) as raised:
+        j.effect("mail", run=partial(send_receipt, server, 7), permanent=smtplib.SMTPRecipientsRefused)
+
+    assert raised.value.record.reason == reason
 
 
-def test_declared_error_after_the_message_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
+def test_declared_error_after_the_message_is_an_unknown_outcome(j: Journal, server: Server) -> None:
     def greet() -> None:
         smtp.send(server.connect, new_message())
         raise ConnectionError
 
     with pytest.raises(EffectUnresolvedError):
-        greet()
+        j.effect("mail", run=greet, not_performed=ConnectionError)
 
 
 def test_exception_after_the_last_write_is_an_unknown_outcome(send: Send, server: Server) -> None:
@@ -471,11 +454,10 @@ def test_exception_after_the_last_write_is_an_unknown_outcome(send: Send, server
     assert len(server.envelopes) == 1
 
 
-def test_declared_error_instead_of_the_final_reply_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(once_per=lambda: 1, not_performed=OSError)
+def test_declared_error_instead_of_the_final_reply_is_an_unknown_outcome(j: Journal, server: Server) -> None:
     def mail() -> str:
         return smtp.send(server.connect, new_message())
 
     server.faults = {FINAL: "disconnect"}
     with pytest.raises(EffectUnresolvedError):
-        mail()
+        j.effect("mail", run=mail, not_performed=OSError)

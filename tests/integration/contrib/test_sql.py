@@ -8,8 +8,10 @@ import itertools
 import socket
 import sqlite3
 import threading
+import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,9 +25,9 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engin
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import journal
-from journal import App
+from journal import EffectFailedError, Journal
 from journal.contrib import sql
-from journal.testing import ManualClock, fast_forward
+from journal.testing import ManualClock
 from tests.support import postgres
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -205,24 +207,46 @@ def database(request: pytest.FixtureRequest) -> Any:
     return request.getfixturevalue(request.param)
 
 
-def declare(app: App, client: Any, database: Database, *, begins: bool = False) -> Callable[..., Any]:
-    """Return a function that makes one attempt of a payment. `afterwards` runs after the commit."""
+def payer(path: Path, client: Any, database: Database, *, begins: bool = False) -> Callable[..., Any]:
+    """Return a function that opens a journal and makes one attempt of a payment. `afterwards` runs after the commit."""
 
-    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["then", "afterwards"])
     def pay(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
-        result = client(database, begins, then)
-        afterwards()
-        return result
+        def run() -> Any:
+            result = client(database, begins, then)
+            afterwards()
+            return result
 
-    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["then", "afterwards"])
+        with journal.open(path) as j:
+            return j.run_effect(("pay", number), run, idempotent="forever")
+
     async def pay_async(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
-        result = await client(database, begins, then)
-        afterwards()
-        return result
+        async def run() -> Any:
+            result = await client(database, begins, then)
+            afterwards()
+            return result
+
+        async with journal.open_async(path) as j:
+            return await j.run_effect(("pay", number), run, idempotent="forever")
 
     if inspect.iscoroutinefunction(client):
         return lambda *arguments: asyncio.run(pay_async(*arguments))
     return pay
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "journal"
+
+
+@pytest.fixture
+def restored_path(path: Path, tmp_path: Path) -> Path:
+    """Provide a restored copy of the empty journal at `path`, whose effects have the same idempotency keys."""
+    with journal.open(path) as j:
+        j.backup(tmp_path / "backup")
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
+    with journal.open(tmp_path / "restored") as j:
+        j.confirm_restored(without_logs=True)
+    return tmp_path / "restored"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -231,8 +255,8 @@ class OverdrawnError(Exception):
 
 
 @each_client
-def test_failure_before_or_after_the_commit_leaves_one_change(app: App, client: Any, database: Database) -> None:
-    pay = declare(app, client, database)
+def test_failure_before_or_after_the_commit_leaves_one_change(path: Path, client: Any, database: Database) -> None:
+    pay = payer(path, client, database)
 
     with pytest.raises(OverdrawnError):
         pay(1, Stub(OverdrawnError()))
@@ -246,16 +270,16 @@ def test_failure_before_or_after_the_commit_leaves_one_change(app: App, client: 
 
 
 @each_client
-def test_transaction_of_the_effect_is_refused(app: App, client: Any, database: Database) -> None:
+def test_transaction_of_the_effect_is_refused(path: Path, client: Any, database: Database) -> None:
     with pytest.raises(RuntimeError, match="already in one"):
-        declare(app, client, database, begins=True)(1, unused)
+        payer(path, client, database, begins=True)(1, unused)
 
     assert (database.payments(), database.query("SELECT * FROM journal_once")) == (0, [])
 
 
 @pytest.mark.parametrize("client", [with_psycopg, with_async_psycopg, with_connection, with_async_session])
-def test_connection_cut_at_any_packet_leaves_one_change(app: App, client: Any, on_postgres: Database) -> None:
-    pay, proxy, retries = declare(app, client, on_postgres), on_postgres.proxy, set()
+def test_connection_cut_at_any_packet_leaves_one_change(path: Path, client: Any, on_postgres: Database) -> None:
+    pay, proxy, retries = payer(path, client, on_postgres), on_postgres.proxy, set()
     for number in itertools.count(1):
         proxy.packets, proxy.cut_at = 0, number
         with contextlib.suppress(psycopg.OperationalError, sqlalchemy.exc.DBAPIError):
@@ -273,30 +297,26 @@ def test_connection_cut_at_any_packet_leaves_one_change(app: App, client: Any, o
 @pytest.mark.parametrize("commits", [True, False], ids=["committed", "rolled-back"])
 @pytest.mark.parametrize("client", [with_psycopg, with_async_session])
 def test_concurrent_attempt_waits_for_the_first(
-    app: App, tmp_path: Path, client: Any, on_postgres: Database, commits: bool
+    path: Path, restored_path: Path, client: Any, on_postgres: Database, commits: bool
 ) -> None:
-    app.journal.backup(tmp_path / "copy")  # It has the same keys, like a worker that is wrongly taken for dead.
-    journal.restore(tmp_path / "copy", tmp_path / "restored")
-    with contextlib.closing(App(tmp_path / "restored")) as other:
-        other.journal.confirm_restored(without_logs=True)
-        pay, pay_elsewhere = declare(app, client, on_postgres), declare(other, client, on_postgres)
-        slow = BlockingStub("first" if commits else Boom())
-        first = BackgroundCall(lambda: pay(1, slow))
-        slow.wait_until_entered()
-        second = BackgroundCall(lambda: pay_elsewhere(1, lambda: "second"))
-        blocked = "SELECT 1 FROM pg_locks WHERE pg_blocking_pids(pid) <> '{}' AND relation = 'journal_once'::regclass"
-        wait_until(lambda: on_postgres.query(blocked))
-        slow.open()
-        first.join()
+    """The second journal stands for a process that wrongly takes the first one for dead."""
+    pay, pay_elsewhere = payer(path, client, on_postgres), payer(restored_path, client, on_postgres)
+    slow = BlockingStub("first" if commits else Boom())
+    first = BackgroundCall(lambda: pay(1, slow))
+    slow.wait_until_entered()
+    second = BackgroundCall(lambda: pay_elsewhere(1, lambda: "second"))
+    blocked = "SELECT 1 FROM pg_locks WHERE pg_blocking_pids(pid) <> '{}' AND relation = 'journal_once'::regclass"
+    wait_until(lambda: on_postgres.query(blocked))
+    slow.open()
+    first.join()
 
-        assert second.result() == ("first" if commits else "second")
+    assert second.result() == ("first" if commits else "second")
     assert on_postgres.payments() == 1
 
 
-def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: Database) -> None:
+def test_result_keeps_its_declared_type_in_a_later_attempt(j: Journal, on_sqlite: Database) -> None:
     results: list[date] = []
 
-    @app.effect(once_per=lambda: 1, idempotent="forever")
     def book() -> None:
         with on_sqlite.engine().connect() as db:
             results.append(sql.once(db, lambda: date(2027, 1, len(results) + 1), returns=date))
@@ -304,56 +324,36 @@ def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: 
 
     for _ in range(2):
         with pytest.raises(Boom):
-            book()
+            j.run_effect("book", book, idempotent="forever")
 
     assert results == [date(2027, 1, 1)] * 2
 
 
-def test_result_that_cannot_be_stored_parks_the_job_and_names_the_effect(app: App) -> None:
-    @app.effect(idempotent="forever")
-    def reserve() -> None:
-        with contextlib.closing(sqlite3.connect(":memory:")) as db:
-            sql.install(db)
-            sql.once(db, lambda: db.execute("SELECT 1"))
-
-    @app.handler
-    def work() -> None:
-        reserve()
-
-    job = work.submit(id="1")
-    app.recover()
-
-    assert job.info().status == "parked"
-    assert "sql.once() in effect 'reserve' of job '1'" in str(job.info().error)
-
-
-def test_result_that_cannot_be_stored_undoes_the_change(app: App, on_sqlite: Database) -> None:
+def test_result_that_cannot_be_stored_undoes_the_change(path: Path, on_sqlite: Database) -> None:
     with pytest.raises(TypeError, match=r"sql\.once\(\) in effect \('pay', 1\).*returns="):
-        declare(app, with_sqlite3, on_sqlite)(1, object)
+        payer(path, with_sqlite3, on_sqlite)(1, object)
 
     assert on_sqlite.payments() == 0
 
 
-def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> None:
-    @app.effect(once_per=lambda: 1, idempotent="forever")
+def test_caught_failure_undoes_the_function(j: Journal, on_sqlite: Database) -> None:
     def pay() -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
             with contextlib.suppress(Boom):
                 sql.once(db, lambda: (db.execute(ADD), Stub(Boom())()))
             db.execute(ADD)
 
-    pay()
+    j.run_effect("pay", pay, idempotent="forever")
 
     assert (on_sqlite.payments(), on_sqlite.query("SELECT * FROM journal_once")) == (1, [])
 
 
 @pytest.fixture
-def pay_on(app: App) -> Callable[..., Any]:
+def pay_on(j: Journal) -> Callable[..., Any]:
     """Return an effect that uses its caller's connection."""
 
-    @app.effect(once_per=lambda number: number, idempotent="forever", exclude=["connection", "function"])
     def pay(connection: Any, function: Then = lambda: None, number: int = 1) -> Any:
-        return sql.once(connection, function)
+        return j.run_effect(("pay", number), lambda: sql.once(connection, function), idempotent="forever")
 
     return pay
 
@@ -377,42 +377,33 @@ def test_transaction_of_the_caller_is_refused(pay_on: Callable[..., Any], on_sql
             pay_on(connection, unused)
 
 
-def test_psycopg_transaction_of_the_caller_is_refused(
-    app: App, pay_on: Callable[..., Any], on_postgres: Database
-) -> None:
-    @app.effect(once_per=lambda: 1, idempotent="forever", exclude=["connection"])
-    async def pay_async(connection: Any) -> None:
-        await sql.once_async(connection, lambda: asyncio.sleep(0))
-
+def test_psycopg_transaction_of_the_caller_is_refused(pay_on: Callable[..., Any], on_postgres: Database) -> None:
     async def view() -> None:
-        async with await psycopg.AsyncConnection.connect(**on_postgres.options) as async_connection:
-            await async_connection.execute("SELECT 1")
-            with psycopg.connect(**on_postgres.options) as connection:
-                connection.execute("SELECT 1")
-                with pytest.raises(RuntimeError, match="already in one"):
-                    pay_on(connection, unused)
-            with pytest.raises(RuntimeError, match="already in one"):
-                await pay_async(async_connection)
+        async with (
+            journal.open_async(":memory:") as j,
+            await psycopg.AsyncConnection.connect(**on_postgres.options) as db,
+        ):
+            await db.execute("SELECT 1")
+            await j.run_effect("pay", partial(pay_async, db, None, ADD, unused))
 
-    asyncio.run(view())
+    with psycopg.connect(**on_postgres.options) as connection:
+        connection.execute("SELECT 1")
+        with pytest.raises(RuntimeError, match="already in one"):
+            pay_on(connection, unused)
+    with pytest.raises(RuntimeError, match="already in one"):
+        asyncio.run(view())
 
 
-def test_open_transaction_parks_the_job_as_failed_and_not_as_uncertain(app: App, on_postgres: Database) -> None:
-    @app.effect
-    async def pay() -> None:
-        async with AsyncSession(on_postgres.async_engine()) as session:
+def test_open_transaction_is_a_failure_and_not_an_unknown_outcome(on_postgres: Database) -> None:
+    async def view() -> None:
+        async with journal.open_async(":memory:") as j, AsyncSession(on_postgres.async_engine()) as session:
             await session.execute(text("SELECT 1"))
-            await pay_async(session, None, text(ADD), lambda: None)
+            await j.effect("pay", run=partial(pay_async, session, None, text(ADD), unused))
 
-    @app.handler
-    async def orders(order: int) -> None:
-        await pay()
+    with pytest.raises(EffectFailedError, match="already in one"):
+        asyncio.run(view())
 
-    job = orders.submit(7, id="7")
-    app.recover()
-
-    assert (job.info().status, job.info().reason, on_postgres.payments()) == ("parked", "error", 0)
-    assert "already in one" in str(job.info().error)
+    assert on_postgres.payments() == 0
 
 
 def test_autocommit_engine_is_refused(pay_on: Callable[..., Any], on_postgres: Database) -> None:
@@ -487,16 +478,16 @@ def test_concurrent_installs_succeed(on_postgres: Database) -> None:
     assert on_postgres.query("SELECT * FROM journal_once") == []
 
 
-def test_prune_deletes_older_rows(app: App, clock: ManualClock, on_postgres: Database) -> None:
+def test_prune_deletes_older_rows(path: Path, on_postgres: Database) -> None:
     async def prune_async(before: datetime) -> int:
         async with on_postgres.async_engine().connect() as connection:
             return await sql.prune_async(connection, before)
 
-    pay = declare(app, with_psycopg, on_postgres)
+    pay = payer(path, with_psycopg, on_postgres)
     for number in range(3):
         pay(number, lambda: number)  # noqa: B023 - called at once
     on_postgres.query("UPDATE journal_once SET created_ns = created_ns - result::bigint * 86400e9")
-    now = datetime.fromtimestamp(clock() / 1e9, UTC)
+    now = datetime.now(UTC)
 
     assert asyncio.run(prune_async(now - timedelta(hours=36))) == 1
     with psycopg.connect(**on_postgres.options) as connection:
@@ -506,94 +497,29 @@ def test_prune_deletes_older_rows(app: App, clock: ManualClock, on_postgres: Dat
     assert on_postgres.query("SELECT result FROM journal_once") == [("0",)]
 
 
-@pytest.mark.parametrize("vendor", ["sqlite", "postgres"])
-def test_id_that_is_reused_after_forget_after_makes_its_change_again(
-    tmp_path: Path, on_sqlite: Database, on_postgres: Database, vendor: str
-) -> None:
-    clock = ManualClock()
-    database, change = {"sqlite": (on_sqlite, with_sqlite3), "postgres": (on_postgres, with_psycopg)}[vendor]
-    with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
-
-        @app.effect(idempotent="forever")
-        def pay() -> Any:
-            return change(database, False, lambda: "paid")
-
-        @app.handler
-        def work(_: int) -> Any:
-            return pay()
-
-        for payments in (1, 2):
-            job = work.submit(1, id="a")
-            app.recover()
-            assert (job.result(0), database.payments()) == ("paid", payments)
-            clock.advance(600)
-
-
-@pytest.mark.parametrize("delay", [1, 590])
-def test_child_of_a_reused_id_is_parked_until_its_younger_row_is_deleted(
-    tmp_path: Path, on_sqlite: Database, delay: int
-) -> None:
-    clock = ManualClock()
-    with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
-
-        @app.effect(idempotent="forever")
-        def pay() -> Any:
-            return with_sqlite3(on_sqlite, False, lambda: "paid")
-
-        @app.handler
-        def child(_: int) -> Any:
-            return pay()
-
-        @app.handler
-        def parent(delay: int) -> None:
-            child.submit(1, id="a", delay=delay)
-
-        parent.submit(delay, id="a")
-        fast_forward(app, clock, until=600)
-        parent.submit(0, id="a")
-        app.recover()
-        job = child.job("a")
-        assert (job.info().status, on_sqlite.payments()) == ("parked", 1)
-        assert "delete the row and retry the job" in (job.info().error or "")
-
-        with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
-            db.execute("DELETE FROM journal_once")
-        job.retry()
-        app.recover()
-        assert (job.result(0), on_sqlite.payments()) == ("paid", 2)
-
-
-@pytest.mark.parametrize("loss,seconds", [("answer", 6_000), ("history", 100)])
+@pytest.mark.parametrize("is_restored", [False, True])
 def test_row_still_counts_after_a_late_retry_or_a_restore(
-    tmp_path: Path, on_sqlite: Database, loss: str, seconds: int
+    path: Path, restored_path: Path, on_sqlite: Database, is_restored: bool
 ) -> None:
-    clock, afterwards = ManualClock(), Stub(Boom(), None)
+    with pytest.raises(Boom):
+        payer(path, with_sqlite3, on_sqlite)(1, lambda: "first", Stub(Boom()))
 
-    def open_app(name: str) -> Any:
-        app = App(tmp_path / name, clock=clock, retention=60, forget_after=600)
-        pay = app.effect(name="pay", idempotent="forever")(lambda: [with_sqlite3(on_sqlite, False, int), afterwards()])
-        work: Any = app.handler(name="work")(lambda _: pay())
-        work.submit(1, id="a")
-        return contextlib.closing(app)
+    clock = ManualClock(time.time_ns())
+    clock.advance(timedelta(days=1_000))
+    with journal.open(restored_path if is_restored else path, clock=clock) as j:
+        result = j.run_effect(("pay", 1), lambda: with_sqlite3(on_sqlite, False, unused), idempotent="forever")
 
-    with open_app("answer") as app:
-        app.journal.backup(tmp_path / "history")
-        app.recover()
-    clock.advance(seconds)
-    with open_app(loss) as app:
-        app.journal.confirm_restored(without_logs=True)
-        assert (app.recover().completed, on_sqlite.payments()) == (1, 1)
+    assert (result, on_sqlite.payments()) == ("first", 1)
 
 
 @pytest.mark.parametrize("mistake", [{"connection": "shop.db"}, {"function": 7}, {"returns": sqlite3.Cursor}], ids=repr)
-def test_invalid_argument_is_not_an_unknown_outcome(app: App, on_sqlite: Database, mistake: dict[str, Any]) -> None:
-    @app.effect(once_per=lambda: 1, exclude="changes")
+def test_invalid_argument_is_not_an_unknown_outcome(j: Journal, on_sqlite: Database, mistake: dict[str, Any]) -> None:
     def pay(changes: dict[str, Any]) -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db:
             sql.once(**{"connection": db, "function": lambda: db.execute(ADD).rowcount, **changes})
 
-    with pytest.raises(TypeError):
-        pay(mistake)
-    pay({})
+    with pytest.raises(EffectFailedError, match="TypeError"):
+        j.effect("pay", run=lambda: pay(mistake))
+    j.effect("pay", run=lambda: pay({}))
 
     assert on_sqlite.payments() == 1

@@ -54,7 +54,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[3]), prepend=os.pathsep)
     django_project.write({"shop/models.py": MODELS})
-    configure(None, INSTALLED_APPS=["shop"])
+    configure()
 
 
 @pytest.fixture
@@ -62,7 +62,7 @@ def on_postgres(project: None, postgres_server: str, postgres_url: str) -> dict[
     database, schema = postgres_database(postgres_server), postgres_url.rpartition("=")[2]
     database["OPTIONS"]["options"] = f"-c search_path={schema}"
     postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
-    configure(None, database, INSTALLED_APPS=["shop"])
+    configure(database)
     return database
 
 
@@ -127,7 +127,7 @@ assert Cart.objects.count() == 1
 
 def test_async_journal_returns_its_connections_to_a_pool_of_one(on_postgres: dict[str, Any]) -> None:
     on_postgres["OPTIONS"]["pool"] = {"min_size": 1, "max_size": 1}
-    configure(None, on_postgres, INSTALLED_APPS=["shop"])
+    configure(on_postgres)
     run("""
 async def serve():
     async with journal.open_async(":memory:") as j, sales.running(j):
@@ -144,7 +144,7 @@ connection.close_pool()
 
 
 def test_transaction_that_the_function_breaks_counts_no_event_twice(on_postgres: dict[str, Any]) -> None:
-    configure(None, {**on_postgres, "CONN_MAX_AGE": None}, INSTALLED_APPS=["shop"])
+    configure({**on_postgres, "CONN_MAX_AGE": None})
     run("""
 statements = []
 
@@ -169,4 +169,16 @@ with running(sales, j):
         sales.rebuild(j)
         j.wait_for_cursor("sales", position)
 assert Visit.objects.count() == 4
+""")
+
+
+def test_lost_connection_of_the_caller_is_replaced(on_postgres: dict[str, Any]) -> None:
+    run("""
+Visit.objects.create()
+connection.connection.close()
+with raises(django.db.Error, "closed"):
+    sales.rebuild(j)
+
+sales.rebuild(j)
+assert Visit.objects.count() == 0
 """)

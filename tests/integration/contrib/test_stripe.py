@@ -1,7 +1,6 @@
 """A refusal does not hide a charge that the real `stripe` SDK has made. The server is localstripe."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from datetime import timedelta
 from typing import Any
 
@@ -11,9 +10,9 @@ import stripe
 
 import journal
 from docs.examples.shop.providers import Providers
-from journal import Accepted, App, EffectFailedError, Intent, NotPerformed, current_attempt
+from journal import Accepted, Intent, NotPerformed, current_attempt
 from journal.admin import Admin
-from journal.testing import ManualClock, fast_forward
+from journal.testing import ManualClock
 
 CUSTOMER = "cus_good"
 WINDOW = timedelta(hours=23)
@@ -109,31 +108,3 @@ def test_recover_stops_at_a_lost_charge_whose_customer_has_left(
         assert recover() is None
 
     assert (providers.charges(), received, shipped) == (["7"], ["7", "7"], ["7"])
-
-
-def test_job_parks_at_a_lost_charge_whose_customer_has_left(
-    new_journal_location: Callable[[], str], clock: ManualClock, providers: Providers, received: list[str]
-) -> None:
-    with closing(App(new_journal_location(), clock=clock)) as app:
-        charge_card = app.effect(idempotent=WINDOW, permanent=stripe.InvalidRequestError)(charge)
-        charge_card.reconcile(find_charge)
-
-        @app.handler
-        def fulfil(order: str) -> str:
-            try:
-                charge_card(order)
-            except EffectFailedError:
-                return "declined"
-            return "paid"
-
-        job = fulfil.submit("7", id="7")
-        app.recover()
-        leave()
-        fast_forward(app, clock)
-
-        assert (job.info().status, job.info().reason) == ("parked", "uncertain")
-        accept_found_charge(app.journal)
-        app.recover()
-        assert job.result() == "paid"
-
-    assert (providers.charges(), received) == (["7"], ["7", "7"])

@@ -1,6 +1,5 @@
 """Refusals, skips and failures that need an operator only if they go on, and ordinary ones that never do."""
 
-import contextlib
 import random
 from collections.abc import Iterator
 from pathlib import Path
@@ -110,24 +109,6 @@ def test_refusals_count_together_if_the_word_after_an_id_is_a_customer(j: Journa
     assert Admin(j).status().refused_in_a_row == ["charge"]
 
 
-def test_effect_of_an_app_is_named_without_its_arguments(tmp_path: Path) -> None:
-    with contextlib.closing(journal.App(tmp_path)) as app:
-
-        @app.effect(once_per=lambda order, currency: (order, currency), permanent=RefusedError)
-        def charge(order: str, currency: str) -> None:
-            raise RefusedError(order, currency)
-
-        @app.handler()
-        def sell_one(order: str) -> None:
-            charge(order, "eur")
-
-        for number in range(10):
-            sell_one.submit(f"order-{number}", id=f"order-{number}")
-        app.recover()
-
-        assert Admin(app.journal).status().refused_in_a_row == ["charge"]
-
-
 def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> None:
     sell(j, ["refused", "paid", *["refused"] * 9])
     assert not needs_operator(j)
@@ -158,28 +139,6 @@ def test_count_of_refusals_restarts(j: Journal, clock: ManualClock, ending: str)
     assert Admin(j).status().refused_in_a_row == []
     sell(j, ["refused"])
     assert Admin(j).status().refused_in_a_row == ["charge"]
-
-
-def test_refusals_of_jobs_count_until_the_jobs_are_cancelled(location: Any) -> None:
-    app = journal.App(location)
-
-    @app.effect(idempotent="forever", permanent=(RefusedError,))
-    def charge(number: int) -> None:
-        raise RefusedError("403")
-
-    @app.handler()
-    def order(number: int) -> None:
-        charge(number)
-
-    with contextlib.closing(app):
-        admin = Admin(app.journal)
-        sell(app.journal, ["refused"] * 9)
-        order.submit(1, id="1")
-        app.recover()
-        assert admin.status().refused_in_a_row == ["charge"]
-
-        admin.apply(admin.preview("cancel", status="parked"), **BY)
-        assert not admin.status().needs_operator
 
 
 def test_only_the_last_records_are_searched_for_refusals(j: Journal) -> None:

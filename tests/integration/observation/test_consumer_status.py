@@ -1,6 +1,5 @@
 """Consumers and saved cursors in `journal status` and in the metrics."""
 
-import contextlib
 import shlex
 import subprocess
 import sys
@@ -213,22 +212,15 @@ def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, l
     assert "rebuild anything derived from later events" in output
 
 
-def test_search_behind_many_jobs_uses_the_streams_unless_they_are_many_too(location: Any) -> None:
-    app = journal.App(location)
-
-    @app.handler
-    def work(number: int) -> None:
-        pass
-
-    with contextlib.closing(app):
-        j = app.journal
-        j.save_cursor("abandoned", 0)
-        work.submit_all((str(number), number) for number in range(1_000))
-        assert only_cursor(j).lag_seconds == 0
-        j.append("visits", {}, op_id="first")
-        j.append("orders", {}, op_id="second")
-        assert only_cursor(j).op_id == "first"
-        for number in range(250):
-            j.append(f"order-{number}", {}, op_id="later")
-        assert only_cursor(j).reason == "distant"
-        assert only_cursor(j).lag_seconds > 0
+def test_search_behind_many_reset_events_uses_the_streams_unless_they_are_many_too(j: Journal) -> None:
+    j.append_all("drafts", [(str(number), number) for number in range(1_000)])
+    j.reset("drafts")
+    j.save_cursor("abandoned", 0)
+    assert only_cursor(j).lag_seconds == 0
+    j.append("visits", {}, op_id="first")
+    j.append("orders", {}, op_id="second")
+    assert only_cursor(j).op_id == "first"
+    for number in range(250):
+        j.append(f"order-{number}", {}, op_id="later")
+    assert only_cursor(j).reason == "distant"
+    assert only_cursor(j).lag_seconds > 0

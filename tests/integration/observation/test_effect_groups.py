@@ -1,4 +1,4 @@
-"""Which effects without a job share a group, and so get one answer."""
+"""Which effects share a group, and so get one answer."""
 
 from pathlib import Path
 from typing import Any

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +14,6 @@ import journal
 from journal import Accepted, EffectUnresolvedError
 from journal.contrib.opentelemetry import OpenTelemetryLogger
 from tests.integration.observation.telemetry import Telemetry
-from tests.support.mailer import Mailer
-from tests.support.postgres import connect
 
 
 @pytest.fixture
@@ -151,58 +148,3 @@ def test_span_is_recorded_if_the_logger_raises(tmp_path: Path, telemetry: Teleme
 def test_invalid_logger_raises_type_error() -> None:
     with pytest.raises(TypeError, match="logger must have the methods debug, info, warning, error"):
         OpenTelemetryLogger("journal.log")
-
-
-def test_one_trace_follows_a_job_across_a_restart(tmp_path: Path, telemetry: Telemetry) -> None:
-    def start() -> Mailer:
-        mailer = Mailer(tmp_path / "journal", logger=(logger := telemetry.logger()))
-        logger.trace_jobs(mailer.app)
-        return mailer
-
-    mailer = start()
-    with telemetry.tracers.get_tracer("web").start_as_current_span("request") as request:
-        mailer.submit("a", "wait:approval", "mail:bob")
-    mailer.run("b")
-    mailer.app.close()
-    mailer = start()
-    mailer.recover(60)
-    mailer.app.close()
-
-    submit = telemetry.spans[0]
-    names = [span.name for span in telemetry.spans if span.context.trace_id == submit.context.trace_id]
-    assert names == ["journal.submit", "journal.job", "journal.effect", "journal.job"]
-    assert submit.links[0].context == request.get_span_context()
-
-
-def test_job_from_the_outbox_links_to_the_span_that_submitted_it(postgres_url: str, telemetry: Telemetry) -> None:
-    logger, tracer = telemetry.logger(), telemetry.tracers.get_tracer("web")
-    with contextlib.closing(journal.App(postgres_url, logger=logger)) as app:
-        logger.trace_jobs(app)
-        fulfil = app.handler(name="fulfil")(lambda order: order)
-        with connect(postgres_url) as connection:
-            with tracer.start_as_current_span("request") as request:
-                fulfil.submit(1, id="traced", connection=connection)
-            untraced = fulfil.submit(2, id="untraced", connection=connection)
-        with tracer.start_as_current_span("another request"):
-            untraced.info()  # This drains the outbox.
-
-    links = [[link.context.span_id for link in span.links] for span in telemetry.spans if span.name == "journal.submit"]
-    assert links == [[request.get_span_context().span_id], []]
-
-
-@dataclass
-class Placed:
-    cents: int
-
-
-def test_reaction_links_to_the_traceparent_of_its_event(tmp_path: Path, telemetry: Telemetry) -> None:
-    logger = telemetry.logger()
-    with contextlib.closing(journal.App(tmp_path / "journal", events=Placed, logger=logger, concurrency=1)) as app:
-        logger.trace_jobs(app)
-        app.reaction(Placed, name="pay")(lambda _: None)
-        for number, metadata in enumerate([{"traceparent": f"00-{1:032x}-{7:016x}-01"}, {}, {"traceparent": "bad"}]):
-            app.journal.append("orders", Placed(5), op_id=str(number), metadata=metadata)
-        app.recover()
-
-    links = [[link.context.span_id for link in span.links] for span in telemetry.spans if span.name == "journal.job"]
-    assert links == [[7], [], []]

@@ -1,7 +1,6 @@
 """Tests of `JournalCollector` with a real registry."""
 
 import asyncio
-import contextlib
 import importlib
 import re
 import sys
@@ -16,11 +15,12 @@ from prometheus_client.openmetrics import exposition, parser
 import journal
 from journal import AsyncJournal, EffectFailedError, NotPerformed
 from journal.contrib.prometheus import JournalCollector
+from journal.testing import ManualClock
 from tests.conftest import ROOT
 from tests.support.cli import run
-from tests.support.held_jobs import HeldJobs
-from tests.support.incident import Collector, handler_of
-from tests.support.mailer import BY, Mailer
+from tests.support.incident import Invoices
+from tests.support.journals import leave_uncertain
+from tests.support.mailer import BY
 from tests.support.postgres import connect
 from tests.support.volumes import Volume
 
@@ -174,31 +174,32 @@ def test_missing_dependency_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> 
             importlib.import_module(f"journal.contrib.{module}")
 
 
-def test_metrics_show_the_backlog_and_what_needs_attention(mailer: Mailer) -> None:
-    mailer.run("a", "letter:bob", failure=TimeoutError)
-    mailer.submit("b")
-    mailer.clock.advance(90)
-    registry, path = CollectorRegistry(), {"path": mailer.app.journal.path}
-    registry.register(JournalCollector(mailer.app.journal))
+def test_metrics_show_the_backlog_and_what_needs_attention(tmp_path: Path) -> None:
+    clock, registry = ManualClock(), CollectorRegistry()
+    with journal.open(tmp_path, clock=clock) as j:
+        registry.register(JournalCollector(j))
+        leave_uncertain(j, "letter")
+        j.save_cursor("fulfil", 0)
+        j.append("orders", "placed", op_id="7")
+        clock.advance(90)
 
-    assert registry.get_sample_value("journal_backlog_age_seconds", path | {"handler": "fulfil"}) == 90
-    assert registry.get_sample_value("journal_jobs", path | {"handler": "fulfil", "status": "parked"}) == 1
-    assert registry.get_sample_value("journal_effects_to_check", path) == 1
+        assert registry.get_sample_value("journal_cursor_lag_seconds", {"path": j.path, "cursor": "fulfil"}) == 90
+        assert registry.get_sample_value("journal_effects_to_check", {"path": j.path}) == 1
 
 
 @pytest.mark.postgres
 def test_metrics_show_the_age_of_the_outbox(postgres_url: str) -> None:
-    mailer = Mailer(postgres_url)
-    with contextlib.closing(mailer.app):
-        registry, path = CollectorRegistry(), {"path": mailer.app.journal.path}
-        registry.register(JournalCollector(mailer.app.journal))
+    clock = ManualClock()
+    with journal.open(postgres_url, clock=clock) as j:
+        registry, path = CollectorRegistry(), {"path": j.path}
+        registry.register(JournalCollector(j))
         with connect(postgres_url) as connection:
-            mailer.fulfil.submit({"actions": [], "text": ""}, id="a", connection=connection)
-        mailer.clock.advance(90)
+            j.enqueue(connection, "orders", "placed", op_id="7")
+        clock.advance(90)
 
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 90
-        assert "outbox has entries but no worker" in run("status", postgres_url).stdout
-        mailer.recover()
+        assert "outbox has entries" in run("status", postgres_url).stdout
+        j.drain()
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 0
 
 
@@ -223,25 +224,22 @@ def test_database_that_does_not_answer_is_reported_as_down(postgres_url: str, mo
     assert len(probes) <= 1
 
 
-def test_metrics_show_an_incident(collector: Collector) -> None:
-    app, registry = collector.app, CollectorRegistry()
-    send = app.effect(name="send", limit=app.limit("mail", rate=(1, 86_400)))(lambda: None)
-    handler_of(app, name="notify")(lambda order: send()).submit_all([("1", 1), ("2", 2)])
-    collector.duplicate("a")
-    collector.admin.pause("effect", "charge", **BY)
-    registry.register(JournalCollector(app.journal))
+def test_metrics_show_an_incident(invoices: Invoices) -> None:
+    invoices.duplicate("a")
+    j, registry = invoices.j, CollectorRegistry()
+    j.recover("mails", intents=lambda _: [], start="end")
+    invoices.admin.pause("consumer", "mails", **BY)
+    registry.register(JournalCollector(j))
 
     def value(metric: str, /, **labels: str) -> float | None:
-        return registry.get_sample_value(f"journal_{metric}", {"path": app.journal.path, **labels})
+        return registry.get_sample_value(f"journal_{metric}", {"path": j.path, **labels})
 
     def take_an_hour() -> float | None:
-        collector.clock.advance(3_600)
+        invoices.clock.advance(3_600)
         return value("oldest_call_age_seconds")
 
-    assert app.journal.run_effect("slow", take_an_hour) == 3_600
-    assert (value("limit_saturated", limit="mail"), value("limit_waiting_jobs", limit="mail")) == (1, 1)
-    assert value("schedule_late_seconds", schedule="nightly") == 5
-    assert value("pause_age_seconds", kind="effect", name="charge") == 3_600
+    assert j.run_effect("slow", take_an_hour) == 3_600
+    assert value("pause_age_seconds", kind="consumer", name="mails") == 3_600
     assert value("known_duplicates") == 1
 
 
@@ -250,36 +248,11 @@ def test_reference_and_alert_rules_name_the_metrics_that_exist() -> None:
         names = {family.name for family in JournalCollector(j).describe()}
     reference = (ROOT / "docs/reference/observability.md").read_text(encoding="utf-8")
     guide = (ROOT / "docs/operate/monitor.md").read_text(encoding="utf-8")
-    guide += (ROOT / "docs/jobs/deploy.md").read_text(encoding="utf-8")
     _, _, metrics = reference.partition("\n## Metrics\n")
 
     documented = re.findall(r"`(journal_\w+?)(?:_total)?`", metrics)
     rules = re.findall(r"expr: .*?(journal_\w+)", guide)
     assert set(rules) < set(documented) == names
-
-
-def test_metrics_count_failed_jobs(mailer: Mailer) -> None:
-    @mailer.app.handler(permanent=ValueError)
-    def pay(_: int) -> None:
-        raise ValueError
-
-    pay.submit(0, id="1")
-    mailer.recover()
-    registry = CollectorRegistry()
-    registry.register(JournalCollector(mailer.app.journal))
-
-    assert registry.get_sample_value("journal_jobs_failed", {"path": mailer.app.journal.path, "handler": "pay"}) == 1
-
-
-def test_held_jobs_are_not_counted_as_jobs_to_retry(tmp_path: Path) -> None:
-    registry = CollectorRegistry()
-    with contextlib.ExitStack() as stack:
-        held = HeldJobs(tmp_path, stack, tmp_path / "copy")
-        registry.register(JournalCollector(held.app.journal))
-
-        found = scrape(registry, tmp_path / "copy")
-
-    assert (found["jobs_held"], found["jobs_to_retry"]) == (3, 0)
 
 
 def test_metrics_show_a_missing_mirror_until_it_returns(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Sends requests to a secret URL without an `App`, and searches everything that the library and httpx write."""
+"""Sends requests to a secret URL, and searches everything that the library and httpx write."""
 
 import asyncio
 import contextlib

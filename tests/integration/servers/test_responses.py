@@ -1,7 +1,6 @@
 """Result types as the responses of FastAPI routes."""
 
 import asyncio
-import contextlib
 from typing import Any
 
 import httpx
@@ -10,9 +9,9 @@ import pydantic
 import pytest
 from fastapi import FastAPI
 
-from journal import App
+import journal
 from journal.admin import Admin
-from journal.values import JobInfo
+from journal.values import Stats
 
 
 class Card(pydantic.BaseModel):
@@ -21,10 +20,6 @@ class Card(pydantic.BaseModel):
 
 class Receipt(msgspec.Struct):
     card: Card
-
-
-def pay(brand: str) -> Receipt:
-    return Receipt(Card(brand=brand))
 
 
 async def respond(value: Any, is_typed: bool) -> Any:
@@ -37,15 +32,17 @@ async def respond(value: Any, is_typed: bool) -> Any:
 
 @pytest.mark.parametrize("is_typed", [False, True])
 def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
-    with contextlib.closing(App(":memory:")) as app:
-        job = app.handler(pay).submit("visa", id="7")
-        values = [app.recover(), job.info(), Admin(app.journal).status(), next(app.journal.read("pay"))]
-    recovered, info, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
-    assert (recovered["completed"], info["result"]) == (1, {"card": {"brand": "visa"}})
-    assert (status["handlers"][0]["name"], committed["op_id"]) == ("pay", "7")
+    with journal.open(":memory:", events=Receipt) as j:
+        j.append("receipts", Receipt(Card(brand="visa")), op_id="7")
+        j.run_effect("mail", lambda: "sent")
+        j.save_cursor("mails", 0)
+        values = [j.record("mail"), Admin(j).status(), next(j.read())]
+    record, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
+    assert (record["proof"], status["cursors"][0]["name"]) == ("sent", "mails")
+    assert (committed["op_id"], committed["data"]) == ("7", {"card": {"brand": "visa"}})
 
 
 def test_result_type_is_still_stored_as_a_struct() -> None:
-    with contextlib.closing(App(":memory:")) as app:
-        job = app.handler(pay).submit("visa", id="7")
-        assert app.journal.step("status", job.info, returns=JobInfo) == job.info()
+    with journal.open(":memory:") as j:
+        stats = j.stats()
+        assert j.step("stats", lambda: stats, returns=Stats) == stats

@@ -6,6 +6,7 @@ import logging
 import sqlite3
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,14 +16,21 @@ import sqlalchemy as sa
 from fastapi import FastAPI
 
 import journal
-from journal import App, Committed, EffectFailedError, Retry, Transaction
+from journal import (
+    Committed,
+    EffectFailedError,
+    EffectUnresolvedError,
+    Intent,
+    Settled,
+    Transaction,
+)
+from journal.contrib.sql import ReadModel
 from journal.contrib.vault import CannotRevealError, Sealed, ShreddedError, Vault
-from journal.testing import ManualClock, fast_forward
 from tests.support import postgres
 from tests.support.vaults import DATABASES, NEW_KEY, OLD_KEY, WRONG_KEY, empty_database, schema_of
 
 MARKER = "marker-7319508642731@example.org"
-REVEALS: dict[str, Any] = {"not_performed": CannotRevealError, "permanent": ShreddedError, "retry": Retry(attempts=3)}
+REVEALS: dict[str, Any] = {"not_performed": CannotRevealError, "permanent": ShreddedError}
 
 
 @dataclass
@@ -31,28 +39,14 @@ class Registered:
 
 
 class Service:
-    """An app whose effect `mail` reveals an address. Replace `vault` to deploy other master keys."""
+    """Invites each new user with an effect that reveals the address."""
 
-    def __init__(self, location: Any, engine: sa.Engine, clock: ManualClock) -> None:
-        self.location, self.engine, self.clock = location, engine, clock
+    def __init__(self, location: Any, engine: sa.Engine) -> None:
+        self.location, self.engine = location, engine
         self.vault = Vault(engine, [OLD_KEY])
         self.vault.install()
-        self.app = App(location, events=Registered, clock=clock, logger=logging.getLogger("service"))
+        self.j = journal.open(location, events=Registered, grace=0, logger=logging.getLogger("service"))
         self.sent: list[str] = []
-
-        @self.app.effect(**REVEALS)
-        def mail(to: Sealed) -> None:
-            self.sent.append(self.vault.reveal(to))
-
-        @self.app.handler
-        def invite(to: Sealed) -> str:
-            try:
-                mail(to)
-            except EffectFailedError:
-                return "forgotten"
-            return "sent"
-
-        self.mail, self.invite = mail, invite
 
     def seal(self, subject: str = "ann") -> Sealed:
         self.vault.create(subject)
@@ -61,16 +55,26 @@ class Service:
     def deploy(self, *master_keys: bytes) -> None:
         self.vault = Vault(self.engine, master_keys)
 
-    def run(self) -> None:
-        fast_forward(self.app, self.clock)
+    def sign_up(self, subject: str) -> None:
+        self.j.execute(register, self.seal(subject), key=subject)
+
+    def mail(self, to: Sealed) -> None:
+        self.sent.append(self.vault.reveal(to))
+
+    def invitations(self, event: Committed[Registered]) -> list[Intent]:
+        to = event.data.address
+        return [Intent(("invite", to.subject), partial(self.mail, to), request=to, idempotent=False, **REVEALS)]
+
+    def recover(self) -> Settled:
+        return self.j.recover("invitations", intents=self.invitations, start="beginning")
 
 
 @pytest.fixture(params=DATABASES)
-def service(request: pytest.FixtureRequest, tmp_path: Path, clock: ManualClock) -> Iterator[Service]:
+def service(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Service]:
     location = tmp_path / "journal" if request.param == "sqlite" else request.getfixturevalue("postgres_url")
     with empty_database(request, tmp_path) as engine:
-        service = Service(location, engine, clock)
-        with contextlib.closing(service.app):
+        service = Service(location, engine)
+        with contextlib.closing(service.j):
             yield service
 
 
@@ -94,52 +98,38 @@ def test_marker_is_stored_and_logged_nowhere(
 ) -> None:
     caplog.set_level(logging.DEBUG)
     caplog.set_level(logging.DEBUG, "sqlalchemy.engine")
-    app, vault = service.app, service.vault
+    j, vault, sealed = service.j, service.vault, service.seal()
 
-    @app.read_model(lambda: sqlite3.connect(tmp_path / "users.db"), reset=["CREATE TABLE IF NOT EXISTS users (token)"])
-    def users(db: sqlite3.Connection, event: Committed) -> None:
+    def add_user(db: sqlite3.Connection, event: Committed) -> None:
         db.execute("INSERT INTO users VALUES (?)", (event.data.address.token,))
 
-    @app.effect(**REVEALS)
-    def normalize(address: Sealed) -> Sealed:
-        return vault.seal(address.subject, vault.reveal(address).lower())
+    def normalize() -> Sealed:
+        return vault.seal(sealed.subject, vault.reveal(sealed).lower())
 
-    @app.effect(not_performed=(CannotRevealError, ConnectionError), permanent=KeyError, retry=Retry(attempts=2))
-    def fail(address: Sealed, how: str) -> None:
-        error = {"permanent": KeyError, "failed": ConnectionError, "interrupted": TimeoutError}[how]
-        raise error(f"no mailbox {vault.reveal(address)}")
+    def fail(error: type[Exception]) -> None:
+        raise error(f"no mailbox {vault.reveal(sealed)}")
 
-    @fail.reconcile
-    def find(address: Sealed) -> None:
-        raise OSError(f"cannot search for {vault.reveal(address)}")
+    def find() -> None:
+        raise OSError(f"cannot search for {vault.reveal(sealed)}")
 
-    @app.reaction(Registered)
-    def welcome(event: Committed[Registered]) -> None:
-        service.mail(event.data.address)
+    service.sign_up("ann")
+    service.recover()
+    connect = partial(sqlite3.connect, tmp_path / "users.db")
+    with ReadModel("users", connect, add_user, reset=["CREATE TABLE IF NOT EXISTS users (token)"]).running(j):
+        j.wait_for_cursor("users", j.head())
+    assert j.run_effect("normalize", normalize, request=sealed, returns=Sealed) == sealed
+    for error in (KeyError, ConnectionError, TimeoutError, TimeoutError):  # The last call runs the lookup.
+        with pytest.raises((EffectFailedError, EffectUnresolvedError)):
+            j.effect(
+                error.__name__,
+                run=partial(fail, error),
+                reconcile=find,
+                not_performed=ConnectionError,
+                permanent=KeyError,
+            )
+    j.backup(tmp_path / "backup")
 
-    @app.handler
-    def confirm(address: Sealed) -> Sealed:
-        service.mail(normalize(address))
-        message: Sealed = app.wait_for("address", returns=Sealed)
-        service.mail(message)
-        return message
-
-    @app.handler
-    def bounce(address: Sealed) -> None:
-        fail(address, address.subject)
-
-    sealed = service.seal()
-    app.journal.execute(register, sealed, key="request-1")
-    job = confirm.submit(sealed, id="confirm")
-    job.deliver("address", sealed)
-    failing = [bounce.submit(service.seal(how), id=how) for how in ("permanent", "failed", "interrupted")]
-    service.run()
-    app.recover()
-    app.journal.backup(tmp_path / "backup")
-
-    assert service.sent == [MARKER] * 3
-    assert job.result(timeout=0) == sealed
-    assert [one.info().status for one in failing] == ["parked"] * 3
+    assert service.sent == [MARKER]
     files: dict[Path | str, bytes] = {
         path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file() and path.name != "lock.mdb"
     }
@@ -155,78 +145,68 @@ def test_marker_is_stored_and_logged_nowhere(
         assert contains(content, sealed.token)
     for content in (store, logs):
         assert contains(content, "no mailbox ***")
-        assert contains(content, "cannot search for ***")
+    assert contains(logs, "cannot search for ***")
 
 
 def test_restored_backup_cannot_reveal_a_shredded_subject(service: Service, tmp_path: Path) -> None:
-    service.app.journal.execute(register, service.seal("ann"), key="request-1")
-    jobs = [service.invite.submit(service.seal(subject), id=subject) for subject in ("ann", "bob")]
-    service.app.journal.backup(tmp_path / "backup")
+    service.sign_up("ann")
+    service.sign_up("bob")
+    service.j.backup(tmp_path / "backup")
     service.vault.shred("ann")
-    journal.restore(tmp_path / "backup", tmp_path / "restored", clock=service.clock)
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
 
-    with service.app.override(tmp_path / "restored"):
-        service.app.journal.confirm_restored(without_logs=True)
-        service.run()
-        assert [job.result(timeout=0) for job in jobs] == ["forgotten", "sent"]
-        [event] = service.app.journal.read("user-ann")
+    with journal.open(tmp_path / "restored", events=Registered) as j:
+        j.confirm_restored(without_logs=True)
+        assert j.recover(intents=service.invitations).failed_permanently == 1
+        assert [record.key for record in j.effects(phase="accepted")] == [("invite", "bob")]
+        [event] = j.read("user-ann")
     with pytest.raises(ShreddedError):
         service.vault.reveal(event.data.address)
     assert service.sent == [MARKER]
 
 
 def test_retries_and_replays_during_a_rolling_rotation_repeat_no_effect(service: Service) -> None:
-    @service.app.handler
-    def remind(subject: str) -> None:
-        service.mail(service.seal(subject))  # Each replay seals again.
-        service.app.wait_for("rotated")
-        service.mail(service.seal(subject))
+    def remind(number: int) -> None:
+        to = service.seal("ann")  # Each replay seals again, and must get the same request.
+        service.j.effect(("remind", number), run=partial(service.mail, to), request=to)
 
-    def request(subject: str) -> None:
-        service.app.journal.execute(register, service.seal(subject), key=subject)
-        service.invite.submit(service.seal(subject), id=subject)
+    remind(1)
+    service.sign_up("ann")
+    service.recover()
 
-    reminder = remind.submit("ann", id="reminder")
-    request("ann")
-    service.run()
-
-    service.deploy(NEW_KEY, OLD_KEY)  # A new process creates a subject, and an old one gets the retry and the job.
-    request("bob")
+    service.deploy(NEW_KEY, OLD_KEY)  # A new process creates a subject, and an old one gets the retry and the event.
+    service.sign_up("bob")
     service.deploy(OLD_KEY)
-    request("bob")
-    service.run()
+    service.sign_up("bob")
+    service.recover()
     assert len(service.sent) == 3
 
     service.deploy(NEW_KEY, OLD_KEY)
     service.vault.rotate()
-    request("cy")
+    service.sign_up("cy")
     service.deploy(OLD_KEY)  # A process that was overlooked can neither create a key nor run the effect.
     with pytest.raises(RuntimeError):
-        request("di")
-    service.app.recover()
+        service.sign_up("di")
+    service.recover()
     assert len(service.sent) == 3
 
     service.deploy(NEW_KEY)
     for subject in ("ann", "bob", "cy", "di"):
-        request(subject)
-    reminder.deliver("rotated")
-    service.run()
-    assert reminder.info().status == "completed"
+        service.sign_up(subject)
+    remind(1)
+    remind(2)
+    service.recover()
     assert service.sent == [MARKER] * 6
-    assert len(list(service.app.journal.read())) == 4
+    assert len(list(service.j.read())) == 4
 
 
-def test_wrong_master_key_parks_the_job_and_loses_no_effect(service: Service) -> None:
-    job = service.invite.submit(service.seal(), id="ann")
+def test_wrong_master_key_stops_recovery_and_loses_no_effect(service: Service) -> None:
+    service.sign_up("ann")
     service.deploy(WRONG_KEY)
-    service.run()
-    assert job.info().status == "parked"
-    assert "no master key opens the key of subject 'ann'" in str(job.info().error)
+    assert "no master key opens the key of subject 'ann'" in str(service.recover().stopped)
 
     service.deploy(OLD_KEY)
-    job.retry()
-    service.run()
-    assert job.result(timeout=0) == "sent"
+    assert service.recover().stopped is None
     assert service.sent == [MARKER]
 
 
@@ -239,62 +219,59 @@ def test_wrong_master_key_parks_the_job_and_loses_no_effect(service: Service) ->
 def test_key_that_is_lost_after_acting_neither_repeats_nor_fails_the_effect(
     service: Service, lose_key: Callable[[Service], None], step: str
 ) -> None:
-    @service.app.effect(**REVEALS, on_exhausted="raise")
-    def ship(to: Sealed) -> Sealed:
-        service.sent.append(service.vault.reveal(to))
+    to = service.seal()
+
+    def ship() -> Sealed:
+        service.mail(to)
         lose_key(service)
         if step == "lookup":
             raise TimeoutError
         return service.vault.seal(to.subject, "parcel 12")
 
-    @ship.reconcile
-    def find(to: Sealed) -> Sealed | None:
+    def find() -> Sealed | None:
         return to if service.vault.reveal(to) in service.sent else None
 
-    @service.app.handler
-    def fulfil(to: Sealed) -> None:
-        with contextlib.suppress(EffectFailedError):  # A shop would refund here.
-            ship(to)
+    for _ in range(3):
+        with pytest.raises(EffectUnresolvedError):  # After an EffectFailedError, a shop would refund the order.
+            service.j.effect("ship", run=ship, reconcile=find, returns=Sealed, **REVEALS)
 
-    job = fulfil.submit(service.seal(), id="order")
-    service.run()
-
-    assert (job.info().status, job.info().reason) == ("parked", "uncertain")
     assert service.sent == [MARKER]
 
 
 def test_async_service_uses_the_vault_in_threads(service: Service) -> None:
-    api, app, vault = FastAPI(), service.app, service.vault
+    api, vault = FastAPI(), service.vault
+    service.j.close()
 
-    @app.effect(**REVEALS)
     async def send(to: Sealed) -> None:
         address = await asyncio.to_thread(vault.reveal, to)
         service.sent.append(address)
         raise TimeoutError(f"no answer for {address}")
 
-    @app.handler
-    async def greet(to: Sealed) -> None:
-        await send(to)
+    def greetings(event: Committed[Registered]) -> list[Intent]:
+        return [Intent(event.effect_key("greet"), partial(send, event.data.address), idempotent=False, **REVEALS)]
 
     @api.post("/users/{user}")
     async def sign_up(user: str, address: str) -> Sealed:
         await asyncio.to_thread(vault.create, user)
         sealed = await asyncio.to_thread(vault.seal, user, address)
-        await greet.submit_async(sealed, id=user)
+        await api.state.journal.execute(register, sealed, key=user)
         return sealed
 
-    async def main() -> list[httpx.Response]:
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(api), base_url="http://shop") as client:
+    async def main() -> tuple[list[httpx.Response], Settled]:
+        async with (
+            journal.open_async(service.location, events=Registered) as j,
+            httpx.AsyncClient(transport=httpx.ASGITransport(api), base_url="http://shop") as client,
+        ):
+            api.state.journal = j
             requests = [client.post("/users/ann", params={"address": MARKER}) for _ in range(8)]
             responses = await asyncio.gather(*requests)
-        await app.recover_async()
-        return responses
+            return responses, await j.recover(intents=greetings)
 
-    responses = asyncio.run(main())
+    responses, settled = asyncio.run(main())
 
     assert {Sealed(**response.json()) for response in responses} == {service.seal()}
     assert service.sent == [MARKER]
-    assert "no answer for ***" in str(greet.job("ann").info().error)
+    assert "no answer for ***" in str(settled.stopped)
 
 
 def test_text_revealed_under_recover_is_masked(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
