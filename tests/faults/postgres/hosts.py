@@ -1,6 +1,5 @@
 """The programs of the child processes, each of which stands for one host."""
 
-import contextlib
 import ctypes
 import multiprocessing
 import os
@@ -16,7 +15,7 @@ from unittest import mock
 import pytest
 
 import journal
-from journal import EffectUnresolvedError, NotPerformed
+from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal._runtime.handle import import_postgres
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
@@ -94,11 +93,9 @@ def unshare_network() -> None:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
 
 
-def mail_app(url: str, provider: FileProvider, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any]:
-    """Return an app and its handler, which sends two mails. The jobs "sent" and "unsent" call `pause` in the first."""
-    app = journal.App(url, concurrency=2, run_timeout=4, grace=2, wait_timeout=5)
+def two_mails(provider: FileProvider, pause: Callable[[], object], event: Committed) -> list[Intent]:
+    """Return the intents of an event. The events "sent" and "unsent" call `pause` in their first mail."""
 
-    @app.effect(once_per=lambda key: key)
     def mail(key: str) -> int:
         if key == "unsent/1":
             pause()
@@ -109,17 +106,12 @@ def mail_app(url: str, provider: FileProvider, pause: Callable[[], object] = lam
             pause()
         return proof
 
-    mail.reconcile(provider.look_up)
-
-    @app.handler
-    def notify(name: str) -> list[int]:
-        return [mail(f"{name}/1"), mail(f"{name}/2")]
-
-    return app, notify
+    keys = [f"{event.op_id}/1", f"{event.op_id}/2"]
+    return [Intent(("mail", key), partial(mail, key), partial(provider.look_up, key)) for key in keys]
 
 
 def work(url: str, provider: FileProvider, *, pauses: bool) -> None:
-    """Run a worker in a new network namespace. Messages start it, end its pause if it has one, and stop it."""
+    """Run a consumer in a new network namespace. Messages start it, end its pause if it has one, and stop it."""
     unshare_network()
     send_to_parent("isolated")
     import_postgres("owners").HEARTBEAT_SECONDS = 0.5
@@ -130,9 +122,12 @@ def work(url: str, provider: FileProvider, *, pauses: bool) -> None:
             paused.release()
             resumed.wait()
 
-    app, _ = mail_app(url, provider, pause)
+    intents = partial(two_mails, provider, pause)
     receive_from_parent()
-    with contextlib.closing(app), app.worker():
+    with (
+        journal.open(url, run_timeout=4, grace=2, wait_timeout=5) as j,
+        j.consumer("mails", intents=intents, start="beginning", concurrency=2, retry=Retry(maximum=1)),
+    ):
         if pauses:
             paused.acquire()
             paused.acquire()
@@ -166,54 +161,3 @@ def fork_in_effect(url: str, provider: FileProvider) -> int:
     with journal.open(url, connect=factory) as j:
         j.effect("parent", run=run)
     return factory.call_count
-
-
-def order_app(url: str, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any, Any, Any]:
-    """Return an app and its handlers. An order submits a child and sends a message between two calls of `pause`."""
-    app = journal.App(url, concurrency=1)  # `recover` then makes no request while a handler runs.
-
-    @app.handler
-    def mail(_: str) -> str:
-        return "sent"
-
-    @app.handler
-    def ledger(_: str) -> Any:
-        return app.wait_for("entry")
-
-    def send(end: str) -> Any:
-        pause()
-        child = mail.submit(end, id="child")
-        ledger.job("ledger").deliver("entry", end)
-        pause()
-        if end == "fail":
-            raise ValueError("out of stock")
-        return child
-
-    @app.handler(permanent=ValueError)
-    def order(end: str) -> None:
-        child = send(end)
-        if end == "sleep":
-            app.sleep("later", 0.1)
-        elif end == "wait":
-            child.result()
-        elif end == "submit":
-            mail.submit(end, id="second")
-
-    return app, order, mail, ledger
-
-
-def run_order(url: str, detects_early: bool) -> None:
-    """Run the orders. Only the first execution pauses, until the parent sends a message."""
-    pauses = ["claimed", "sent"]
-    mock.patch.object(import_postgres("owners"), "HEARTBEAT_SECONDS", 600).start()  # It would detect the loss too.
-
-    def pause() -> None:
-        if pauses:
-            send_to_parent(pauses.pop(0))
-            receive_from_parent()
-            if detects_early:
-                app.journal.head()
-
-    app, *_ = order_app(url, pause)
-    with contextlib.closing(app):
-        app.recover()

@@ -1,20 +1,21 @@
 """A shop that charges each order and then ships or refunds it, and a provider whose files no failover changes."""
 
-import contextlib
 import itertools
 import logging
 import time
 from collections import Counter
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from journal import App, Committed, EffectFailedError, NotPerformed, Retry, Transaction, current_attempt
+import journal
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, current_attempt
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import receive_from_parent, send_to_parent
 
-ROUTES = ("saga", "child", "reaction")
-"""What refunds an order: its job after a decline, a child if a step finds no stock, or a reaction to `SoldOut`."""
+ROUTES = ("saga", "command")
+"""What decides to refund an order: `on_permanent_failure` after a decline, or a command that finds no stock."""
 KINDS = ("idempotent", "queryable", "blind")
 RUN_TIMEOUT_SECONDS = 3_600
 """This never expires. It lets the provider tell from `Attempt.not_after` when the journal started an attempt."""
@@ -27,6 +28,11 @@ class Order:
     id: str
     route: str
     kind: str
+
+
+@dataclass
+class Placed:
+    order: Order
 
 
 @dataclass
@@ -105,75 +111,47 @@ def sell(tx: Transaction, order: Order, directory: str) -> None:
     tx.append(order.id, Paid(order) if is_in_stock else SoldOut(order))
 
 
-class Shop:
-    def __init__(self, url: str, provider: Provider) -> None:
-        self._provider = provider
-        self.app = app = App(url, events=Paid | SoldOut, grace=0, concurrency=4)
-        charge, ship, refund = map(self._declare, ["charge", "ship", "refund"])
-
-        @app.step
-        def is_in_stock(order: Order) -> bool:
-            return provider.stock(order) == "available"
-
-        @app.handler
-        def give_up(order: Order) -> None:
-            refund[order.kind](order)
-
-        @app.handler
-        def fulfil(order: Order) -> None:
-            charge[order.kind](order)
-            if order.route == "saga":
-                try:
-                    ship[order.kind](order)
-                except EffectFailedError:
-                    refund[order.kind](order)
-            elif is_in_stock(order):
-                ship[order.kind](order)
-            else:
-                give_up.submit(order, id=order.id)
-
-        @app.reaction(Paid, name="on_paid", start="beginning")
-        def on_paid(event: Committed[Paid]) -> None:
-            order = event.data.order
-            ship[order.kind](order)
-
-        @app.reaction(SoldOut, name="on_sold_out", start="beginning")
-        def on_sold_out(event: Committed[SoldOut]) -> None:
-            order = event.data.order
-            refund[order.kind](order)
-
-        self._fulfil = fulfil
-
-    def request(self, orders: list[Order]) -> None:
-        """Act as clients, who repeat their requests with the same IDs."""
-        for order in orders:
-            if order.route == "reaction":
-                self.app.journal.execute(sell, order, str(self._provider.directory), key=order.id)
-            else:
-                self._fulfil.submit(order, id=order.id)
-
-    def _declare(self, action: str) -> dict[str, Any]:
-        """Declare an action's effect of each kind."""
-
-        def send(order: Order) -> str:
-            return self._provider.send(action, order)
-
-        def look_up(order: Order) -> str:
-            return self._provider.look_up(action, order)
-
-        options: dict[str, Any] = {"permanent": DeclinedError, "retry": RETRY, "run_timeout": RUN_TIMEOUT_SECONDS}
-        effects = {}
-        for kind in KINDS:
-            options["idempotent"] = "forever" if kind == "idempotent" else False
-            effects[kind] = self.app.effect(name=f"{action}_{kind}", **options)(send)
-        effects["queryable"].reconcile(look_up)
-        return effects
+def open_shop(url: str) -> Journal:
+    return journal.open(url, events=Placed | Paid | SoldOut, grace=0, run_timeout=RUN_TIMEOUT_SECONDS)
 
 
-def work(url: str, directory: Path, log: Path) -> None:
-    """Run a worker until the parent sends a message."""
+def request(j: Journal, provider: Provider, orders: list[Order]) -> None:
+    """Act as clients, who repeat their requests with the same IDs."""
+    for order in orders:
+        if order.route == "command":
+            j.execute(sell, order, str(provider.directory), key=order.id)
+        else:
+            j.append(order.id, Placed(order), op_id=order.id)
+
+
+def fulfil(provider: Provider, route: str, event: Committed[Placed | Paid | SoldOut]) -> list[Intent]:
+    order = event.data.order
+
+    def intent(action: str, **options: Any) -> Intent:
+        return Intent(
+            event.effect_key(action),
+            run=partial(provider.send, action, order),
+            reconcile=partial(provider.look_up, action, order) if order.kind == "queryable" else None,
+            idempotent="forever" if order.kind == "idempotent" else False,
+            permanent=DeclinedError,
+            **options,
+        )
+
+    if order.route != route:
+        return []
+    match event.data:
+        case Placed():
+            return [intent("charge"), intent("ship", on_permanent_failure=lambda _: [intent("refund")])]
+        case Paid():
+            return [intent("ship")]
+        case SoldOut():
+            return [intent("refund")]
+
+
+def work(url: str, directory: Path, route: str, log: Path) -> None:
+    """Run the consumer of a route until the parent sends a message."""
     logging.basicConfig(level="INFO", filename=log)
-    app = Shop(url, Provider(directory)).app
-    with contextlib.closing(app), app.worker():
+    intents = partial(fulfil, Provider(directory), route)
+    with open_shop(url) as j, j.consumer(route, intents=intents, concurrency=4, retry=RETRY):
         send_to_parent("running")
         receive_from_parent()

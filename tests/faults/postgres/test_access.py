@@ -122,30 +122,21 @@ def test_writer_builds_a_tag_that_a_reader_can_use(new_cluster: Any) -> None:
         assert [event.op_id for event in reader.read(by_name("ann"))] == ["old", "new"]
 
 
-def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:
+def test_only_a_sender_can_name_an_actor(new_cluster: Any) -> None:
     from psycopg import Error
     from psycopg.errors import InsufficientPrivilege, UndefinedFunction
 
     url = new_cluster().url
-    app = journal.App(url)
-
-    @app.handler
-    def refund(order: int) -> Any:
-        return app.wait_for("approval")
 
     def grant(role: str) -> str:
         sql(url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'; CALL grant_access('{role}', '{role}')")
         return str(url.replace("postgres@", f"{role}:secret@"))
 
-    with contextlib.closing(app):
-        j = app.journal
+    with journal.open(url) as j:
         enqueuer = grant("enqueuer")
         with connect(enqueuer) as connection:
-            job = refund.submit(7, id="7", connection=connection)
-        app.recover()
+            j.enqueue(connection, "s", 1, op_id="anonymous")
 
-        with pytest.raises(InsufficientPrivilege), connect(enqueuer) as connection:
-            job.deliver("approval", "forged", connection=connection)
         with pytest.raises(InsufficientPrivilege), connect(enqueuer) as connection:
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")
         for forged in ({"actor": b"ann"}, {"event": b"approval"}, {"reason": b"trust me"}):
@@ -157,10 +148,9 @@ def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) 
                 call_function(connection, "enqueue_v6", j.journal_id, **{name: value})
 
         with connect(grant("sender")) as connection:
-            job.deliver("approval", "real", connection=connection)
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")
-        app.recover()
-        assert (job.result(), [each.actor for each in j.read("s")]) == ("real", ["ann"])
+        j.drain()
+        assert [each.actor for each in j.read("s")] == ["", "ann"]
 
 
 @pytest.mark.parametrize("grantee", ["PUBLIC", "intruder"])
@@ -241,7 +231,6 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
         fill(j)
     plain = (
         "status",
-        "jobs",
         "store stats",
         "store stats --streams",
         "log",
@@ -287,7 +276,6 @@ def test_errors_never_show_a_password(url: str) -> None:
         "store migrate",
         "store move",
         "store restore",
-        "worker",
         "demo --journal",
     ):
         for count in (1, 2):

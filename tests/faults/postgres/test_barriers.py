@@ -14,11 +14,8 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, App, Journal, SequenceConflictError
-from journal._codec.keys import encode_key
-from journal._format.records import CursorRow, StepRecord
+from journal import Accepted, Journal, SequenceConflictError
 from journal._runtime.handle import import_postgres
-from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres.audit import IS_FULL, Open
 from tests.support.journals import leave_open, sum_reducer
@@ -172,66 +169,6 @@ def test_state_that_a_hook_saw_before_a_crash_is_discarded(
     second.open()
 
     assert (replacement.position, call.result().position, j.load("s").state.n) == (2, 3, 111)
-
-
-@pytest.mark.parametrize("replacements", [0, 1, 2])
-def test_write_conflicts_if_a_crash_removed_its_basis(
-    cluster: Cluster, unflushed_url: str, open_journal: Open, replacements: int
-) -> None:
-    """The read must not flush, or the operation would survive. Other records may then take its position."""
-    j, other = open_journal(), open_journal()
-    append(j, "kept")
-    durable: Basis = set()
-    lost: Basis = set()
-    j._store.unconfirmed(durable).head()
-    with open_journal(unflushed_url) as writer, crash_afterwards(cluster):
-        with pytest.raises(JournalUnavailableError, match="assertion failed"):
-            append(writer, "lost")
-        assert j._store.unconfirmed(lost).last_operation("lost", 9) == 2
-    for number in range(replacements):
-        assert append(other, f"other-{number}").position == 2 + number
-    kept, key = identity_key("kept", 1, "1"), encode_key("claim")
-    claim = Pending(Write({kept: 1, STEPS + key: 0}, [StepRecord(key, 1, b"1")], basis=durable | lost))
-    cursor = Pending(Write(rows=[(CURSORS + b"c", encode(CursorRow(2, None, 1)))], basis=lost))
-    unaffected = Pending(Write({STEPS + key: 0}, [StepRecord(key, 1, b"2")], basis=durable))
-
-    j._handle.group.commit([claim, cursor, unaffected])
-
-    assert claim.result == Conflict({kept: j._store.get([kept])[0], STEPS + key: None})
-    assert cursor.result == Conflict({})
-    assert isinstance(unaffected.result, Receipt)
-    assert unaffected.result.position == 2 + replacements
-    assert (j.cursors(), j.restored(), list(j.verify())) == ([], None, [])
-
-
-@pytest.mark.parametrize("options", [{}, {"ordered_by": str}], ids=["claim", "intake"])
-@pytest.mark.parametrize("replacement", [None, "lost", "other"])
-def test_crash_between_the_read_and_the_claim_of_a_worker_runs_no_lost_job(
-    cluster: Cluster, unflushed_url: str, open_journal: Open, options: Any, replacement: str | None
-) -> None:
-    """A worker reads an operation that a crash then removes. Another may take its position, even with the same ID."""
-    done: list[str] = []
-    other = open_journal()
-
-    def crash_before_the_claim(order: str) -> dict[str, str]:
-        if order == "lost":
-            crash.close()
-            if replacement:
-                other.append("work", "replacement", op_id=replacement)
-        return {}
-
-    with contextlib.closing(App(cluster.url, concurrency=1)) as app, contextlib.ExitStack() as crash:
-        app.handler(name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
-        app.recover()
-        with open_journal(unflushed_url) as writer:
-            writer.find("work", "lost")  # Otherwise the first write would only fetch the private stream's epoch.
-            crash.enter_context(crash_afterwards(cluster))
-            with pytest.raises(JournalUnavailableError, match="assertion failed"):
-                writer.append("work", "lost", op_id="lost")
-            app.recover()
-
-        assert done == ([] if replacement is None else ["replacement"])
-        assert (app.journal.restored(), list(app.journal.verify())) == (None, [])
 
 
 def test_owner_is_still_known_after_a_crash_just_after_open(cluster: Cluster, open_journal: Open) -> None:

@@ -5,14 +5,13 @@ import itertools
 import os
 import random
 import time
-from typing import Any
 
 import pytest
 
-from journal import Accepted, App
+from journal import Accepted, Committed, Intent, NotPerformed
 from journal._runtime.handle import import_postgres
+from journal.admin import Admin
 from journal.errors import JournalUnavailableError
-from journal.testing import ManualClock
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open
 from tests.support.journals import leave_open, phases, sum_reducer
@@ -170,46 +169,30 @@ def test_racing_processes_run_each_effect_once_through_kills_and_crashes(
     print(f"{route}: {count} effects, {kills} killed connections, {crashes} crashes")
 
 
-@pytest.mark.parametrize("reply", ["lost", "delayed"])
-def test_job_continues_if_a_silent_worker_never_ran_its_uncertain_effect(
-    cluster: Cluster, proxy: Proxy, reply: str
+def test_silent_owner_reports_that_it_never_ran_its_uncertain_effect(
+    cluster: Cluster, proxy: Proxy, open_journal: Open, provider: FileProvider
 ) -> None:
-    """The reply to the intent's commit is lost, or comes when another job has used up the rate."""
-    clock, stall = ManualClock(), Stall("reply", 0)
-    sent: list[str] = []
+    """The reply to the intent's commit is lost. The report tells an operator that the mail can be sent."""
 
-    def declare(app: App) -> Any:
-        @app.effect(limit=app.limit("mailer", rate=(1, 60)))
-        def mail(to: str) -> None:
-            sent.append(to)
+    def mails(event: Committed) -> list[Intent]:
+        return [Intent("mail", lambda: provider.deliver(event.op_id), idempotent=False)]
 
-        @app.handler
-        def welcome(to: str) -> None:
-            if app is silent and not stall.reached.is_set():
-                proxy.stall = stall
-            mail(to)
+    silent, other = open_journal(proxy.url, wait_timeout=0), open_journal()
+    other.append("users", "registered", op_id="ann")
+    stall = proxy.stall = Stall("reply", 0)
+    call = BackgroundCall(lambda: silent.recover(intents=mails))
+    wait_for(stall.reached)
+    with proxy.refusing():
+        sql(cluster.url, "UPDATE header SET silent_after = '0'")
+        stopped = other.recover(intents=mails).stopped
+        stall.released.set()
+        call.join()
+    assert stopped is not None
+    assert stopped.reason == "uncertain"
 
-        return welcome
-
-    silent, other = (App(url, clock=clock, wait_timeout=0, concurrency=1) for url in (proxy.url, cluster.url))
-    with contextlib.closing(other):
-        with contextlib.closing(silent):
-            declare(silent).submit("ann", id="ann")
-            welcome = declare(other)
-            job = welcome.job("ann")
-            worker = BackgroundCall(silent.recover)
-            wait_for(stall.reached)
-            with proxy.refusing() if reply == "lost" else proxy.holding():
-                sql(cluster.url, "UPDATE header SET silent_after = '0'")
-                clock.advance(60)
-                welcome.submit("bob", id="bob")
-                other.recover()
-                stall.released.set()
-                assert (job.info().reason, sent) == ("uncertain", ["bob"])
-                if reply == "lost":
-                    worker.join()
-            worker.join()
-
-        clock.advance(60)
-        other.recover()
-        assert (job.info().status, sent) == ("completed", ["bob", "ann"])
+    wait_until(lambda: "late" in phases(other, "mail"), is_expensive=True)
+    silent.close()
+    assert (other.history("mail")[-1].reason, provider.received()) == ("failed", [])
+    Admin(other).resolve("mail", NotPerformed("never started"), actor="eve", reason="reported by its owner")
+    assert other.recover(intents=mails).stopped is None
+    assert provider.requests("ann") == 1

@@ -1,4 +1,4 @@
-"""The outbox, cursors and claims under concurrent, killed and frozen processes."""
+"""The outbox, cursors and consumers under concurrent, killed and frozen processes."""
 
 import contextlib
 import os
@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import journal
+from journal.admin import Admin
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -109,42 +110,40 @@ def test_compact_and_save_cursor_cannot_both_succeed(
         assert (fast.floor("s"), len(fast.cursors())) == ((0, 1) if loser == "compact" else (1, 0))
 
 
-WORKER = """
+CONSUMER = """
 import signal, sys, journal
 url, provider, name = sys.argv[1:]
-app = journal.App(url)
 
-@app.effect(once_per=lambda what: what)
-def send(what: str) -> None:
+def send(what):
     with open(provider, "a") as file:
         print(what, name, file=file)
 
-@app.handler
-def fulfil(order: int) -> str:
-    send("charge")
+def intents(event):
+    yield journal.Intent("charge", lambda: send("charge"), idempotent=False)
+    j.result("charge")
     if name == "frozen":
         signal.raise_signal(signal.SIGSTOP)  # With os.kill, this thread could go on until another one gets the signal.
-    send("mail")
-    return name
+    yield journal.Intent("mail", lambda: send("mail"), idempotent=False)
 
-job = fulfil.submit(1, id="1")
-app.recover()
-print(job.info().status, job.info().result)
-app.close()
+with journal.open(url) as j, j.consumer("orders", intents=intents, start="beginning"):
+    print("started", flush=True)
+    j.wait_for_cursor("orders", j.append("orders", 1, op_id="1").position, timeout=120)
 """
 
 
-def test_job_of_a_frozen_worker_is_taken_over_once_it_is_silent(postgres_url: str, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", WORKER, postgres_url, str(tmp_path / "provider")]
-    with subprocess.Popen([*command, "frozen"], stdout=subprocess.PIPE) as frozen:
+def test_consumer_of_a_frozen_process_is_taken_over_once_it_is_silent(postgres_url: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-c", CONSUMER, postgres_url, str(tmp_path / "provider")]
+    with journal.open(postgres_url) as j, subprocess.Popen([*command, "frozen"]) as frozen:
         try:
             assert os.WIFSTOPPED(os.waitpid(frozen.pid, os.WUNTRACED)[1])
             sql(postgres_url, "UPDATE header SET silent_after = '1 hour'")
-            assert subprocess.check_output([*command, "early"]) == b"running None\n"
-            sql(postgres_url, "UPDATE header SET silent_after = '0'")
-            assert subprocess.check_output([*command, "rescuer"]) == b"completed rescuer\n"
+            with subprocess.Popen([*command, "rescuer"], stdout=subprocess.PIPE) as rescuer:
+                assert rescuer.stdout is not None
+                rescuer.stdout.readline()
+                assert [consumer.pid for consumer in Admin(j).consumers()] == [frozen.pid]
+                sql(postgres_url, "UPDATE header SET silent_after = '0'")
         finally:
             frozen.send_signal(signal.SIGCONT)
-        assert frozen.communicate()[0] == b"completed rescuer\n"
+    assert (frozen.returncode, rescuer.returncode) == (0, 0)
     assert (tmp_path / "provider").read_text() == "charge frozen\nmail rescuer\n"
     assert list(journal.verify(postgres_url)) == []

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+import journal
 from journal import Journal, current_attempt
 from journal.errors import EffectInFlightError
 from tests.faults.postgres import hosts
@@ -105,7 +106,7 @@ def configure_network(pid: int, command: str, script: str) -> None:
 
 
 @pytest.mark.needs("root")
-def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
+def test_other_hosts_take_over_the_consumer_of_a_partitioned_host(
     cluster: Cluster, processes: Processes, provider: FileProvider
 ) -> None:
     """The server and three workers each have a network namespace. The test itself uses a Unix socket."""
@@ -133,15 +134,25 @@ def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
     pids = {worker.pid for worker in others}
 
     url = f"postgresql://postgres@/postgres?host={cluster.directory}&port={cluster.port}"
-    app, handler = hosts.mail_app(url, provider)
-    with contextlib.closing(app), contextlib.closing(Audit(url, provider)) as audit:
-        jobs = {name: handler.submit(name, id=name) for name in ("sent", "unsent")}
+
+    def notify(*names: str) -> None:
+        for name in names:
+            j.append(name, "registered", op_id=name)
+
+    def senders(*names: str) -> list[int]:
+        """Wait for the consumer, and return the PID that has sent each mail of these events."""
+        *_, last = j.read()
+        j.wait_for_cursor("mails", last.position, TIMEOUT_SECONDS)
+        return [j.result(("mail", f"{name}/{n}")) for name in names for n in (1, 2)]
+
+    with journal.open(url) as j, contextlib.closing(Audit(url, provider)) as audit:
+        notify("sent", "unsent")
         for worker in workers:
             worker.send("start")
             worker.receive()
         configure_network(victim.pid, "nft -f", DROP_PACKETS)
-        jobs |= {name: handler.submit(name, id=name) for name in "abcd"}
-        first, *rest = [pid for job in jobs.values() for pid in job.result(TIMEOUT_SECONDS)]
+        notify(*"abcd")
+        first, *rest = senders("sent", "unsent", *"abcd")
         assert first == victim.pid
         assert set(rest) <= pids
 
@@ -150,10 +161,11 @@ def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
             worker.send("stop")
             worker.value()
         configure_network(victim.pid, "nft -f", "delete table inet partition")
-        assert handler.submit("healed", id="healed").result(TIMEOUT_SECONDS) == [victim.pid] * 2
+        notify("healed")
+        assert senders("healed") == [victim.pid] * 2
         victim.send("stop")
         victim.value()
 
-        assert late_events(app.journal).items() >= {(("mail", "sent/1"), "accepted"), (("mail", "unsent/1"), "failed")}
-        assert {job.status for job in app.jobs()} == {"completed"}
-        audit.check(f"{name}/{n}" for name in [*jobs, "healed"] for n in (1, 2))
+        assert late_events(j).items() >= {(("mail", "sent/1"), "accepted"), (("mail", "unsent/1"), "failed")}
+        assert j.unfinished() == []
+        audit.check(f"{event.op_id}/{n}" for event in j.read() for n in (1, 2))

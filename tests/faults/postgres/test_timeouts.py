@@ -1,20 +1,16 @@
 """A caller's timeout ends a call while the database is unreachable."""
 
 import asyncio
-import contextlib
 
-from journal import App
+import journal
 from tests.support.network import Proxy
 from tests.support.stubs import RecordingLogger
 
 
 def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
     logger = RecordingLogger()
-    app = App(proxy.url, wait_timeout=3600, logger=logger)
-    job = app.handler(name="echo")(lambda number: number).submit(1, id="1")
 
-    async def main() -> None:
-        j = app.journal_async
+    async def call_during_an_outage(j: journal.AsyncJournal) -> None:
         with proxy.refusing():
             results = await asyncio.gather(
                 j.wait(0, timeout=0),
@@ -22,8 +18,6 @@ def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
                 asyncio.wait_for(j.append("s", 1, op_id="abandoned"), 0.5),
                 j.wait_for_cursor("view", 0, timeout=0),
                 asyncio.to_thread(j.sync.wait_for_cursor, "view", 0, timeout=0),
-                job.result_async(timeout=0),
-                asyncio.to_thread(job.result, timeout=0),
                 return_exceptions=True,
             )
         assert list(results[:2]) == [0, 0]
@@ -33,5 +27,9 @@ def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
         stored = [event.op_id async for event in j.read("s")]
         assert stored == (["abandoned", "later"] if "abandoned" in repr(logger.lines) else ["later"])
 
-    with contextlib.closing(app):
-        asyncio.run(main())
+    async def main() -> None:
+        async with journal.open_async(proxy.url, wait_timeout=3600, logger=logger) as j:
+            await j.append("other", 1, op_id="1")
+            await call_during_an_outage(j)
+
+    asyncio.run(main())
