@@ -8,7 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from journal._runtime.logs import EventLog
-from journal._support.redaction import error_text
+from journal._support.redaction import error_text, inherit_secrets
 
 
 class ErrorHook(msgspec.Struct, frozen=True):
@@ -26,4 +26,5 @@ class ErrorHook(msgspec.Struct, frozen=True):
                 result.close()
                 raise TypeError("on_error returned a coroutine, which would never be awaited. Pass a plain function.")
         except Exception as failure:  # noqa: BLE001 - an error tracker must not change what a consumer does
+            inherit_secrets(failure, error)  # For example, a tracker quotes the report that it has rejected.
             self.log.emit("error", "error_hook_failed", error=error_text(failure, self.redact))

@@ -1,73 +1,72 @@
 """Plants a marker in each kind of secret, provokes failures, and searches everything that the library writes."""
 
 import asyncio
-import contextlib
-import dataclasses
 import json
 import logging
 import smtplib
-import sys
-import types
-from collections.abc import Callable, Iterator
-from datetime import datetime
+from collections.abc import Callable
 from email.message import EmailMessage
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, quote_plus
 
 import httpx
-import msgspec
 import psycopg
-import pydantic
 import pytest
+import sqlalchemy as sa
 from prometheus_client import CollectorRegistry, generate_latest
 
 import journal
-from journal import App, EffectUnresolvedError, JournalError, NotPerformed, Retry
+from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal.contrib import http, smtp
 from journal.contrib.prometheus import JournalCollector
-from journal.testing import ManualClock, fast_forward
+from journal.contrib.vault import Vault
 from tests.integration.observation.telemetry import Telemetry
 from tests.integration.ui.support import mounted
 from tests.support import cli
 from tests.support.postgres import free_port
+from tests.support.threads import wait_until
+from tests.support.vaults import NEW_KEY
 
 MARKER = "7319508642731"  # Digits survive every escape. So many do not appear in a time or an ID by chance.
 SECRET = f"hush-{MARKER}"
 AWKWARD = f"it's \"é\\ \n/{MARKER}"
 URL = f"https://{SECRET}:{SECRET}@api.example/hooks/it's/{SECRET}?code={SECRET}#{SECRET}"
-ONCE = Retry(attempts=1)
+PAGES = ("", "effects?all=1", 'effect?key="notify"')
+ONCE = Retry(attempts=1, initial=3_600)
 
 
 class Site:
-    """An app with all of its outputs turned on."""
+    """A journal with all of its outputs turned on."""
 
     def __init__(self, path: Path, caplog: pytest.LogCaptureFixture) -> None:
         self.path, self._caplog, self._telemetry = path, caplog, Telemetry()
-        self.clock = ManualClock()
-        logger = self._telemetry.logger()
-        self.app = App(path, logger=logger, clock=self.clock, redact=lambda text: text.replace("Ada", "a user"))
-        logger.trace_jobs(self.app)
+        self.options: dict[str, Any] = {
+            "logger": self._telemetry.logger(),
+            "redact": lambda text: text.replace(f"Ada {MARKER}", "a user"),
+        }
 
-    def run(self, function: Callable[[], object]) -> None:
-        """Call a function in a job."""
+    def run(self, function: Callable[[], object], lookup: Callable[[], object] | None = None) -> None:
+        """Run a failing effect under `recover` and then in a consumer, which repeats it unless it has a lookup."""
 
-        @self.app.handler(retry=ONCE)
-        def work(_: int) -> None:
-            function()
+        def intents(_: Committed) -> list[Intent]:
+            return [Intent("notify", function, lookup, idempotent=False if lookup else "forever")]
 
-        work.submit(1, id="a")
-        self.app.recover()
+        with journal.open(self.path, **self.options) as j:
+            j.append("orders", 1, op_id="a")
+            assert MARKER not in str(j.recover(intents=intents).stopped)
+            with j.consumer("work", intents=intents, start="beginning", retry=ONCE):
+                wait_until(lambda: "consumer_stuck" in self._caplog.text)
 
     def check(self, kept: str) -> None:
-        """Check that no output has the marker, and that the job's failure is still reported with `kept`."""
+        """Check that no output has the marker, and that the failure is still reported with `kept`."""
         registry = CollectorRegistry()
-        registry.register(JournalCollector(self.app.journal))
-        with mounted(self.app) as client:
-            pages = [client.get(page).text for page in ("", "jobs", "effects?all=1", "job?handler=work&id=a")]
-        metrics = generate_latest(registry).decode()
-        self.app.close()
-        commands = [("status",), ("jobs",), ("log", "--json"), ("show", "a"), ("show", "a", "--json")]
+        with journal.open(self.path) as j, mounted(j) as client:
+            registry.register(JournalCollector(j))
+            pages = [client.get(page).raise_for_status().text for page in PAGES]
+            metrics = generate_latest(registry).decode()
+        commands = [("status",), ("effects",), ("log", "--json"), ("show", "notify"), ("show", "notify", "--json")]
         reports = {
             "log": "".join(repr(vars(record)) + record.getMessage() for record in self._caplog.records),
             "commands": "".join(cli.run(name, self.path, *rest).output for name, *rest in commands),
@@ -84,11 +83,17 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Iterator[Site]:
+def site(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Site:
     caplog.set_level(logging.INFO)
-    site = Site(tmp_path / "journal", caplog)
-    with contextlib.closing(site.app):
-        yield site
+    return Site(tmp_path / "journal", caplog)
+
+
+@pytest.fixture
+def vault(tmp_path: Path) -> Vault:
+    vault = Vault(sa.create_engine(f"sqlite:///{tmp_path}/keys.db", poolclass=sa.NullPool), [NEW_KEY])
+    vault.install()
+    vault.create("ann")
+    return vault
 
 
 def answering(status: int, location: str = "") -> httpx.Client:
@@ -106,7 +111,6 @@ def answering(status: int, location: str = "") -> httpx.Client:
 )
 @pytest.mark.parametrize("uses_helper", [True, False])
 def test_url_of_a_failed_request_is_masked(site: Site, status: int, location: str, uses_helper: bool) -> None:
-    @site.app.effect
     def notify() -> None:
         with answering(status, location) as client:
             if uses_helper:
@@ -118,14 +122,13 @@ def test_url_of_a_failed_request_is_masked(site: Site, status: int, location: st
 
 
 @pytest.mark.parametrize("status", [302, 404, 500])
-def test_exception_from_send_names_only_the_host(site: Site, status: int) -> None:
-    @site.app.effect(once_per=lambda: 1)
+def test_exception_from_send_names_only_the_host(status: int) -> None:
     def notify() -> None:
         with answering(status, URL) as client:
             http.send(client, client.build_request("POST", URL))
 
-    with pytest.raises(EffectUnresolvedError) as caught:
-        notify()
+    with journal.open(":memory:") as j, pytest.raises(EffectUnresolvedError) as caught:
+        j.effect("notify", run=notify)
 
     error = caught.value.__cause__
     assert isinstance(error, httpx.HTTPStatusError)
@@ -148,43 +151,44 @@ def test_exception_from_send_names_only_the_host(site: Site, status: int) -> Non
         f"{{'Authorization': 'Token {SECRET}', 'Cookie': 'session={SECRET}'}}",
     ],
 )
-def test_url_or_header_in_a_chained_exception_is_masked(site: Site, text: str) -> None:
-    @site.app.effect(retry=ONCE)
+def test_url_or_header_in_a_chained_exception_is_masked(
+    site: Site, caplog: pytest.LogCaptureFixture, text: str
+) -> None:
     def notify() -> None:
         raise NotPerformed("no connection") from ExceptionGroup("all failed", [httpx.ConnectError(text)])
 
     site.run(notify)
-    site.check("ConnectError")
+    site.check("no connection")
+    assert "ConnectError" in caplog.text
 
 
 @pytest.mark.parametrize("credential", [f"Bearer {SECRET}", f"ann:{SECRET}", f"session={SECRET}; theme=dark"])
-def test_token_within_an_excluded_string_is_masked(site: Site, credential: str) -> None:
-    @site.app.effect(exclude=["credential"], retry=ONCE)
-    def notify(credential: str) -> None:
+def test_token_within_a_revealed_text_is_masked(site: Site, vault: Vault, credential: str) -> None:
+    sealed = vault.seal("ann", credential)
+
+    def notify() -> None:
+        vault.reveal(sealed)
         raise NotPerformed(f"{SECRET} has expired")
 
-    site.run(lambda: notify(credential))
+    site.run(notify)
     site.check("has expired")
 
 
-def test_smtp_password_is_masked(site: Site) -> None:
-    @site.app.effect(exclude=["password", "message"], retry=ONCE)
-    def mail(password: bytes, message: EmailMessage) -> str:
-        def connect() -> smtplib.SMTP:
-            raise smtplib.SMTPAuthenticationError(535, password + b" is wrong for " + message["From"].encode())
+def test_smtp_password_is_masked(site: Site, vault: Vault) -> None:
+    password = vault.seal("ann", SECRET)
 
-        return smtp.send(connect, message)
+    def connect() -> smtplib.SMTP:
+        raise smtplib.SMTPAuthenticationError(535, vault.reveal(password).encode() + b" is wrong for shop")
 
     message = EmailMessage()
-    message["From"], message["To"] = f"{MARKER}@example.org", "ann@example.org"
-    site.run(lambda: mail(SECRET.encode(), message))
+    message["From"], message["To"] = "shop@example.org", "ann@example.org"
+    site.run(lambda: smtp.send(connect, message))
     site.check("is wrong for")
 
 
 def test_postgresql_password_is_masked(site: Site) -> None:
     url = f"postgresql://shop:{SECRET}@127.0.0.1:{free_port()}/shop"
 
-    @site.app.step(retry=ONCE)
     def count() -> None:
         try:
             psycopg.connect(url)
@@ -198,166 +202,101 @@ def test_postgresql_password_is_masked(site: Site) -> None:
     assert MARKER not in output
 
 
-@dataclasses.dataclass(slots=True)
-class Login:
-    value: Any
-
-
-class Card(msgspec.Struct):
-    value: Any
-
-
-class Customer(pydantic.BaseModel):
-    value: Any
-
-
-class Client:
-    def __init__(self) -> None:
-        self._settings = {"value": SECRET}
-        self.itself = self
-
-    def __repr__(self) -> str:
-        return f"Client({self._settings})"
-
-
 @pytest.mark.parametrize(
-    "value, show",
+    "text, show",
     [
-        (AWKWARD.encode(), repr),
-        (bytearray(AWKWARD.encode()), bytearray.decode),
-        (bytes.fromhex(f"ff{MARKER}fff"), bytes.hex),
-        (int(f"4242{MARKER}"), str),
-        ({"value": SECRET, f"{MARKER}@example.org": 1}, repr),
-        ([({SECRET},)], repr),
-        (Login(Card(Customer(value=[AWKWARD]))), repr),
-        (Client(), repr),
-        (pydantic.SecretStr(SECRET), pydantic.SecretStr.get_secret_value),
-        (httpx.Headers({"X-Shop": SECRET}), dict),
-        ({"value": SECRET}, lambda value: value.pop("value")),
-        (f"{SECRET}\n", str.strip),
-        (f"{'long ' * 100}{SECRET * 10_000}", str),
-        (f"password=two {SECRET}", str),
-        ("https://api.example", lambda base: f"{base}/{SECRET}"),
-        (AWKWARD, json.dumps),
-        (AWKWARD, ascii),
-        (AWKWARD, quote),
-        (AWKWARD, quote_plus),
-        (AWKWARD, lambda value: repr(json.dumps(value).encode())),
-        (f"it's {SECRET}", lambda value: repr(f'"{value}"')),
+        pytest.param(AWKWARD, str, id="plain"),
+        pytest.param(AWKWARD, repr, id="repr"),
+        pytest.param(AWKWARD, lambda text: repr(text.encode()), id="bytes"),
+        pytest.param(f"{SECRET}\n", str.strip, id="stripped"),
+        pytest.param(f"{'long ' * 100}{SECRET * 10_000}", str, id="long"),
+        pytest.param(f"password=two {SECRET}", str, id="overlaps a pattern"),
+        pytest.param("https://api.example", lambda base: f"{base}/{SECRET}", id="starts a URL"),
+        pytest.param(AWKWARD, json.dumps, id="JSON"),
+        pytest.param(AWKWARD, ascii, id="ascii"),
+        pytest.param(AWKWARD, quote, id="quote"),
+        pytest.param(AWKWARD, quote_plus, id="quote_plus"),
+        pytest.param(AWKWARD, lambda text: repr(json.dumps(text).encode()), id="escaped twice"),
+        pytest.param(f"it's {SECRET}", lambda text: repr(f'"{text}"'), id="both quotes"),
     ],
-    ids=lambda value: type(value).__name__,
 )
-def test_excluded_argument_is_masked(site: Site, value: Any, show: Callable[[Any], Any]) -> None:
-    @site.app.effect(exclude=["value"])
-    def log_in(value: Any) -> None:
-        raise ValueError(f"refused {show(value)}")
+def test_revealed_text_is_masked(site: Site, vault: Vault, text: str, show: Callable[[str], str]) -> None:
+    sealed = vault.seal("ann", text)
 
-    site.run(lambda: log_in(value))
+    def log_in() -> None:
+        raise ValueError(f"refused {show(vault.reveal(sealed))}")
+
+    site.run(log_in)
     site.check("ValueError: refused")
 
 
-@pytest.mark.parametrize("place", ["step", "lookup", "key", "handler", "hook", "low level"])
-@pytest.mark.parametrize("is_direct", [False, True])
-def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, place: str, is_direct: bool) -> None:
-    app, login = site.app, Login(SECRET)
+@pytest.mark.parametrize("place", ["step", "nested effect", "lookup", "hook", "hook with the cause"])
+def test_revealed_text_is_masked_in_the_errors_of_related_code(
+    site: Site, vault: Vault, caplog: pytest.LogCaptureFixture, place: str
+) -> None:
+    sealed = vault.seal("ann", SECRET)
 
-    def refuse(*_: object) -> Any:
-        raise ValueError(f"refused {login}")
+    def refuse() -> None:
+        raise ValueError(f"refused {vault.reveal(sealed)}")
 
-    @app.step(once_per=lambda: 1, exclude=["login"], retry=ONCE)
-    def with_secret(login: Login) -> None:
-        refuse(login)
+    def report(error: BaseException) -> None:
+        raise OSError(f"cannot report {error.__cause__ or error}")
 
-    @app.effect(once_per=lambda login: refuse(login) if place == "key" else 1, exclude=["login"], retry=ONCE)
-    def charge(login: Login) -> None:
-        if place == "low level":
-            app.journal.effect("low", run=refuse, reconcile=refuse)
-        elif place != "handler":
-            raise TimeoutError
-
-    def call() -> None:
-        if place == "step":
-            with_secret(login)
-        charge(login)
-        refuse()
-
-    if is_direct:
-        site.run(lambda: 1 / 0)  # Some outputs are about a failed job.
-    if place == "lookup":
-        charge.reconcile(lambda login: refuse(login))  # noqa: PLW0108 - the parameter's name matters
-    elif place == "hook":
-        app.on_error(refuse)
-    if is_direct:
-        for _ in range(2):
-            with contextlib.suppress(ValueError, JournalError):
-                call()
-    else:
-        site.run(call)
-        fast_forward(app, site.clock)
+    with journal.open(":memory:") as other:
+        match place:
+            case "step":
+                site.run(lambda: other.step("inner", refuse))
+            case "nested effect":
+                site.run(lambda: other.effect("inner", run=refuse, reconcile=refuse))
+            case "lookup":
+                site.run(lambda: 1 / 0, refuse)
+            case "hook":
+                site.options["on_error"] = report
+                site.run(refuse)
+            case "hook with the cause":
+                site.options["on_error"] = report
+                site.run(refuse, refuse)
     site.check("Error")
+    assert "refused ***" in caplog.text
 
 
-def test_excluded_arguments_of_concurrent_async_calls_are_masked(site: Site) -> None:
-    @site.app.effect(once_per=lambda number: number, exclude=["login"])
-    async def charge(number: int, login: Login) -> None:
-        raise ValueError(f"refused {number} for {login}")
+def test_revealed_texts_of_concurrent_async_calls_are_masked(site: Site, vault: Vault) -> None:
+    logins = {key: vault.seal("ann", f"{key}-{MARKER}") for key in ("notify", "charge")}
+    barrier = asyncio.Barrier(len(logins))
 
-    async def pay(number: int) -> None:
-        await charge(number, Login(f"{SECRET}-{number}"))
+    async def refuse(key: str) -> None:
+        login = vault.reveal(logins[key])
+        await barrier.wait()
+        raise ValueError(f"refused {key} for {login}")
 
-    @site.app.handler
-    async def work(_: int) -> None:
-        await asyncio.gather(pay(1), pay(2))
+    async def call(j: journal.AsyncJournal, key: str) -> None:
+        with pytest.raises(EffectUnresolvedError, match=rf"refused {key} for \*\*\*"):
+            await j.effect(key, run=partial(refuse, key))
 
-    with pytest.raises(EffectUnresolvedError, match=r"refused 3 for Login\(value='\*\*\*'\)"):
-        asyncio.run(pay(3))
-    work.submit(1, id="a")
-    site.app.recover()
-    site.check("refused 1 for")
+    async def main() -> None:
+        async with journal.open_async(site.path, **site.options) as j:
+            await asyncio.gather(*(call(j, key) for key in logins))
 
-
-@pytest.mark.parametrize("kind", [ValueError, OSError])
-def test_error_of_an_audit_is_masked(site: Site, monkeypatch: pytest.MonkeyPatch, kind: type[Exception]) -> None:
-    @site.app.effect
-    def charge() -> None: ...
-
-    @charge.audit
-    def charges(_since: datetime, _until: datetime) -> None:
-        raise kind(f"{URL} refused Ada")
-
-    journal.open(site.path).close()
-    monkeypatch.setitem(sys.modules, "audited", types.SimpleNamespace(app=site.app))
-    monkeypatch.setattr(sys, "path", [*sys.path])
-    output = cli.run("audit", "providers", "audited:app", "--since", "25h").output
-
-    assert "refused a user" in output
-    assert MARKER not in output
+    asyncio.run(main())
+    site.check("refused notify for")
 
 
-def test_names_and_stored_arguments_stay_readable(site: Site) -> None:
-    @site.app.effect(exclude=["customer"])
-    def mail(address: str, customer: dict[str, str]) -> None:
-        raise ValueError(f"{address} lacks a postcode in {[*customer.items()]}")
+def test_redact_applies_to_every_output(site: Site) -> None:
+    def notify() -> None:
+        raise ValueError(f"refused Ada {MARKER}") from OSError(f"no mailbox for Ada {MARKER}")
 
-    site.run(lambda: mail("ann@example.org", {"address": "ann@example.org", "postcode": SECRET}))
-    site.check("ann@example.org lacks a postcode")
+    site.run(notify)
+    site.check("refused a user")
 
 
 @pytest.mark.parametrize("repeats", [1, 1_000])
-def test_exception_cannot_forge_a_log_line(tmp_path: Path, caplog: pytest.LogCaptureFixture, repeats: int) -> None:
+def test_exception_cannot_forge_a_log_line(site: Site, caplog: pytest.LogCaptureFixture, repeats: int) -> None:
     hostile = "forged\nforged\rforged\x1b[2Jforged\u2028forged\x85" * repeats
-    with contextlib.closing(App(tmp_path)) as app:
 
-        @app.effect
-        def mail() -> None:
-            raise ValueError(hostile) from ExceptionGroup(hostile, [OSError(hostile) for _ in range(3)])
+    def mail() -> None:
+        raise ValueError(hostile) from ExceptionGroup(hostile, [OSError(hostile) for _ in range(3)])
 
-        @app.handler
-        def work(_: int) -> None:
-            mail()
-
-        work.submit(1, id="a")
-        app.recover()
+    site.run(mail)
 
     lines = [line for record in caplog.records for line in record.getMessage().split("\n")]
     assert all(line.isprintable() for line in lines)
