@@ -340,49 +340,41 @@ def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Pat
         j.append("orders", {}, op_id="after")
 
 
-def test_worker_continues_when_a_full_mirror_has_room_again(disk: pathlib.Path, outside: pathlib.Path) -> None:
+def test_consumer_continues_when_a_full_mirror_has_room_again(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
-    sends = [BlockingStub("sent") for _ in range(40)]
-    app = journal.App(outside / "journal", mirror=disk, create=True, concurrency=32)
+    sends = {f"order-{number}": BlockingStub("sent") for number in range(40)}
 
-    @app.effect(retry=journal.Retry(attempts=1))
-    def mail(order: int) -> Any:
-        return sends[order]()
+    def intents(event: journal.Committed) -> Iterator[journal.Intent]:
+        if event.stream in sends:
+            yield journal.Intent(event.effect_key("mail"), sends[event.stream])
 
-    @app.handler(retry=journal.Retry(attempts=1))
-    def fulfil(order: int) -> Any:
-        return mail(order)
+    with journal.open(outside / "journal", mirror=disk, create=True) as j:
+        *_, last = j.append_across([(order, "placed", {}) for order in sends])
+        with j.consumer("mails", intents=intents, start="beginning", concurrency=32):
+            wait_until(lambda: sum(send.count for send in sends.values()) == 32)
+            fill_mirror(j, disk)
+            for send in sends.values():
+                send.open()
+            wait_until(lambda: [record.phase for record in j.effects()] == ["accepted"] * 32)
 
-    with contextlib.closing(app), app.worker():
-        jobs = fulfil.submit_all([(str(order), order) for order in range(40)])
-        wait_until(lambda: sum(send.count for send in sends) == 32)
-        fill_mirror(app.journal, disk)
-        for send in sends:
-            send.open()
-        wait_until(lambda: [record.phase for record in app.journal.effects()] == ["accepted"] * 32)
-
-        (disk / "ballast").unlink()
-        assert [job.result(TIMEOUT_SECONDS) for job in jobs] == ["sent"] * 40
-    assert [send.count for send in sends] == [1] * 40
+            (disk / "ballast").unlink()
+            j.wait_for_cursor("mails", last.position, timeout=TIMEOUT_SECONDS)
+        assert [record.phase for record in j.effects()] == ["accepted"] * 40
+    assert [send.count for send in sends.values()] == [1] * 40
 
 
-def test_worker_waits_for_a_read_only_mirror(disk: pathlib.Path, outside: pathlib.Path) -> None:
+def test_read_only_mirror_counts_as_an_outage(disk: pathlib.Path, outside: pathlib.Path) -> None:
     mount("-o", f"remount,{LARGE}", str(disk))
-    app = journal.App(outside / "journal", mirror=disk, create=True)
+    with journal.open(outside / "journal", mirror=disk, create=True) as j:
+        j.append("orders", {}, op_id="before")
 
-    @app.handler
-    def double(number: int) -> int:
-        return 2 * number
-
-    job = double.submit(2, id="1")
-    app.close()
     mount("-o", "remount,ro", str(disk))
+    with pytest.raises(JournalUnavailableError):
+        journal.open(outside / "journal", mirror=disk)
 
-    with contextlib.closing(app), app.worker():
-        with pytest.raises(JournalUnavailableError):
-            double.submit(3, id="2")
-        mount("-o", "remount,rw", str(disk))
-        assert job.result(TIMEOUT_SECONDS) == 4
+    mount("-o", "remount,rw", str(disk))
+    with journal.open(outside / "journal", mirror=disk) as j:
+        assert j.append("orders", {}, op_id="after").sequence == 2
 
 
 def fill_mirror(j: journal.Journal, disk: pathlib.Path) -> None:

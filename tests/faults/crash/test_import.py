@@ -5,7 +5,6 @@ import lzma
 import signal
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -54,19 +53,16 @@ def test_killed_import_is_completed_and_exports_its_input(
     killed = subprocess.run(command, input="\n".join(map(json.dumps, rows)), text=True, check=False)
     assert killed.returncode == -signal.SIGKILL
 
-    with closing(journal.App(location, events=dict)) as app:
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("reply"), lambda: None)]
 
-        @app.reaction(dict, name="reply", start="beginning")
-        def reply(event: journal.Committed) -> None:
-            pass
-
-        j = app.journal
+    with journal.open(location, events=dict) as j:
         stored = len(list(j.read()))
         assert 0 < stored < len(rows)
         assert j.import_events(rows) == len(rows) - stored
-        app.recover()
-        j.recover(intents=lambda event: [journal.Intent(event.effect_key("reply"), lambda: None)])
-        assert list(app.jobs()) == []
+        with j.consumer("replies", intents=intents, start="beginning", concurrency=2):
+            j.wait_for_cursor("replies", j.head())
+        j.recover(intents=intents)
         assert list(j.effects()) == []
         assert list(j.verify()) == []
         exported = [json.loads(json.dumps(vars(event))) for event in j.read()]

@@ -1,6 +1,5 @@
 """A process that stores its share of the webhooks, reads those of the others, and runs their effects."""
 
-import contextlib
 import time
 from collections.abc import Callable
 from functools import partial
@@ -8,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from journal import App, Committed, Intent, Journal, NotPerformed, Reducer, Retry
+from journal import Committed, Intent, Journal, NotPerformed, Reducer, Retry
 from journal.errors import JournalError
 from tests.faults.mirror import crash_points, probes, tenants
 from tests.faults.mirror.site import PROCESSES, Site
@@ -48,12 +47,10 @@ def append(site: Site, j: Journal, webhook: Webhook) -> None:
         site.add_seen(result)
 
 
-def store_webhooks(
-    site: Site, j: Journal, slot: int, store: Callable[[Webhook], None], catch_up: Callable[[], None]
-) -> None:
+def store_webhooks(site: Site, j: Journal, slot: int, catch_up: Callable[[], None]) -> None:
     """Store webhooks until the campaign ends. Like a real sender, never repeat one that was acknowledged."""
     while True:
-        store(site.webhook(slot + PROCESSES * site.count_acknowledged(slot)))
+        append(site, j, site.webhook(slot + PROCESSES * site.count_acknowledged(slot)))
         site.acknowledge(slot)
         crash_points.reach(site.directory, "after-acknowledgement")
         j.load(STREAM)
@@ -77,7 +74,7 @@ def serve_with_recover(site: Site, slot: int) -> None:
             time.sleep(POLL_SECONDS)
 
     with journal.open(site.journal, create=True, **options_of(site)) as j:
-        store_webhooks(site, j, slot, partial(append, site, j), settle)
+        store_webhooks(site, j, slot, settle)
 
 
 def serve_with_consumer(site: Site, slot: int) -> None:
@@ -108,44 +105,12 @@ def serve_with_consumer(site: Site, slot: int) -> None:
         journal.open(site.journal, create=True, **options_of(site)) as j,
         j.consumer(tenants.CURSOR, intents=intents, start="beginning", **options),
     ):
-        store_webhooks(site, j, slot, partial(append, site, j), wait_for_backlog)
+        store_webhooks(site, j, slot, wait_for_backlog)
         (last,) = j.read(STREAM, backwards=True, limit=1)
         j.wait_for_cursor(tenants.CURSOR, last.position, timeout=TIMEOUT_SECONDS)
 
 
-def serve_with_app(site: Site, slot: int) -> None:
-    app = App(site.journal, create=True, **options_of(site))
-
-    @app.effect(retry=RETRY)
-    def call_provider(request: str) -> int:
-        return send(site, request)
-
-    @call_provider.reconcile
-    def find_request(request: str) -> int | None:
-        return look_up(site, request)
-
-    @app.handler(retry=RETRY)
-    def handle(webhook: Webhook) -> None:
-        for request in requests_of(webhook):
-            call_provider(request)
-
-    def store(webhook: Webhook) -> None:
-        append(site, app.journal, webhook)
-        handle.submit(webhook, id=webhook["delivery"])
-
-    def wait_for_backlog() -> None:
-        *_, earlier = app.journal.read(STREAM, backwards=True, limit=BACKLOG_MAX)
-        while not site.provider.requests(requests_of(earlier.data)[-1]):
-            time.sleep(POLL_SECONDS)
-
-    with contextlib.closing(app), app.worker():
-        store_webhooks(site, app.journal, slot, store, wait_for_backlog)
-        # `app.recover()` would not do, because it leaves a job that is waiting for its grace period.
-        for webhook in site.acknowledged_webhooks(slot):
-            handle.job(webhook["delivery"]).result()
-
-
-SERVICES = {"recover": serve_with_recover, "consumer": serve_with_consumer, "app": serve_with_app}
+SERVICES = {"recover": serve_with_recover, "consumer": serve_with_consumer}
 
 
 def main(directory: str, service: str, slot: int, bug: str | None) -> None:

@@ -23,7 +23,6 @@ from journal._format.records import CursorRow, OperationRecord, StepRecord, Stor
 from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.commands import separated_commands
-from tests.faults.powerloss.expiry import repeated_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.tags import BY_KIND, hidden_events
 from tests.faults.powerloss.trace import Mark
@@ -40,7 +39,6 @@ class Expectations:
         self.proofs: dict[str, str] = {}
         self.steps: set[str] = set()
         self.cursor = 0
-        self.finished_jobs: set[str] = set()
         self.requests: Counter[str] = Counter()
         self.deliveries: Counter[str] = Counter()
 
@@ -60,10 +58,6 @@ class Expectations:
                 self.proofs[json.dumps(key)] = proof
             case ["stepped", str(name)]:
                 self.steps.add(name)
-            case ["finished", str(name)]:
-                self.finished_jobs.add(name)
-            case ["may forget", str(name)]:
-                self.finished_jobs.remove(name)
             case ["rejected", str()]:
                 pass
             case ["saved", int(cursor)]:
@@ -107,10 +101,9 @@ class Checker:
             yield f"cannot read the journal: {type(error).__name__}: {error}"
             return
         yield from _missing(expectations, contents)
-        finished = sorted(expectations.finished_jobs)
-        pair = contents.digest, json.dumps([sorted(expectations.deliveries.items()), finished])
+        pair = contents.digest, json.dumps(sorted(expectations.deliveries.items()))
         if pair not in self._recovered:
-            self._recovered[pair] = list(_recovery_violations(self._location, expectations.deliveries.copy(), finished))
+            self._recovered[pair] = list(_recovery_violations(self._location, expectations.deliveries.copy()))
             self.state_count += 1
         yield from self._recovered[pair]
 
@@ -174,7 +167,7 @@ def _missing(expectations: Expectations, contents: Contents) -> Iterator[str]:
         yield f"cursor {expectations.cursor} was saved and is {contents.cursor}"
 
 
-def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs: list[str]) -> Iterator[str]:
+def _recovery_violations(location: Path, deliveries: Counter[str]) -> Iterator[str]:
     """Recover a copy of the image twice and yield the violations."""
     copy = location.with_name("recovered")
     shutil.copytree(location, copy)
@@ -195,7 +188,6 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
                 if deliveries[name] != 1 and not (deliveries[name] == 0 and name in uncertain):
                     yield f"{name} was delivered {deliveries[name]} times"
             yield from separated_commands(j)
-        yield from repeated_jobs(copy, finished_jobs)
     except journal.JournalError as error:
         yield f"cannot recover the journal: {type(error).__name__}: {error}"
     finally:

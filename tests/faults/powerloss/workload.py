@@ -1,4 +1,4 @@
-"""The traced workload: appends, commands, effects, recovery, a tag, compaction, threads, restarts, a vacuum, retention.
+"""The traced workload: appends, commands, effects, recovery, a tag, compaction, threads, restarts and a vacuum.
 
 Usage: `python -m tests.faults.powerloss.workload DIRECTORY SEED [FAULT]`. Each acknowledgement and request is marked in
 the trace. `FAULT` injects a bug that the checker must detect.
@@ -22,7 +22,6 @@ import lmdb
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
 from tests.faults.powerloss.commands import KEYS, pay
-from tests.faults.powerloss.expiry import expire_jobs
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.tags import BY_KIND
 from tests.faults.powerloss.trace import MARKS, mark
@@ -138,7 +137,6 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         service.append("last", kind="queryable")  # This handle lacks the tag, so it marks the tag as behind.
     with journal.open(directory, tags=[BY_KIND], grace=0) as j:
         Service(j, providers, emit, runs_first=runs_first).build_tag()
-    expire_jobs(directory, emit)
 
 
 def main(directory: str, seed: str, fault: str = "") -> None:

@@ -1,14 +1,11 @@
 """Run the simulations of many seeds, or show what happens in one."""
 
 import argparse
-import sys
 from collections import Counter
 
 from tests.faults.simulation.commands import CommandSimulation
-from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
-from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.shop.workload import ShopSimulation
 from tests.faults.simulation.simulation import Simulation
 
@@ -16,7 +13,6 @@ WORKLOADS: dict[str, list[type[Simulation]]] = {
     "effects": [EffectSimulation],
     "commands": [CommandSimulation],
     "consumers": [ConsumerSimulation, ShopSimulation],
-    "jobs": [JobSimulation],
 }
 """Each seed runs every part of its workload."""
 
@@ -24,17 +20,11 @@ WORKLOADS: dict[str, list[type[Simulation]]] = {
 def main() -> None:
     """Run the command."""
     parser = argparse.ArgumentParser(prog="python -m tests.faults.simulation", description=__doc__)
-    parser.add_argument("workload", choices=[*WORKLOADS, "composition"])
-    parser.add_argument("--seed", type=int, help="print the trace of this seed, or its reduced application")
+    parser.add_argument("workload", choices=list(WORKLOADS))
+    parser.add_argument("--seed", type=int, help="print the trace of this seed")
     parser.add_argument("--first", type=int, default=0, help="the first seed to try")
     parser.add_argument("--count", type=int, default=1_000, help="the number of seeds to try")
     options = parser.parse_args()
-    if options.workload == "composition":
-        if options.seed is None:
-            sys.exit(not campaign.run(options.first, options.count))
-        report = campaign.report(options.seed)
-        print(report or "no violations")
-        sys.exit(report is not None)
     parts = WORKLOADS[options.workload]
 
     if options.seed is not None:

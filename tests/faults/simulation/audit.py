@@ -9,12 +9,11 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-from msgspec.structs import replace
 
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
 from journal._core.log.snapshots import StaleStateError
-from journal._core.requests import CursorChangedError, Suspended
+from journal._core.requests import CursorChangedError
 from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
@@ -26,16 +25,12 @@ from journal._format.records import (
     UNCERTAIN,
     VIA_RECONCILE,
     VIA_RESOLVE,
-    VIA_RUN,
     OperationRecord,
     StepRecord,
     StoredEffectEvent,
 )
 from journal._runtime.singleflight import current_scope
 from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
-from journal.app._engine.changes import late_outcomes
-from journal.app._engine.queue.schedules import _ChangedError
-from journal.app._engine.running.waits import _ValueArrived
 from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:
@@ -44,7 +39,7 @@ if TYPE_CHECKING:
     from tests.faults.simulation.simulation import Simulation
 
 SETTLED: Final = (ACCEPTED, UNCERTAIN)
-_REJECTIONS: Final = (Suspended, _ValueArrived, _ChangedError, StaleStateError, CursorChangedError)
+_REJECTIONS: Final = (StaleStateError, CursorChangedError)
 """With these, a decision rejects its own write."""
 
 
@@ -123,7 +118,7 @@ class Audit:
         for row in rows:
             record = row.record
             if isinstance(record, StoredEffectEvent) and record.phase is LATE:
-                check(self._is_valid_late_outcome(process, record), "invalid late outcome", row)
+                check(record.owner == process.owner and not record.previous, "invalid late outcome", row)
             elif isinstance(record, StoredEffectEvent):
                 self._check_event(process, row, rows[-1].record)
             elif isinstance(record, StepRecord):
@@ -135,12 +130,6 @@ class Audit:
             self.sim.check_record(process, row)
             self.log.append(row)
             self._note_position(row.position)
-
-    def _is_valid_late_outcome(self, process: Process, entry: StoredEffectEvent) -> bool:
-        if not entry.previous:
-            return entry.owner == process.owner
-        original = self.at(entry.previous).record  # A worker marks it as dealt with.
-        return original.via is VIA_RUN and entry == replace(original, via=VIA_RECONCILE, previous=entry.previous)
 
     def _check_event(self, process: Process, row: Row, last_of_commit: Any) -> None:
         entry = row.record
@@ -305,8 +294,8 @@ class Audit:
             self._lookups[process, key] = (self.position(key), self.sim.now())
 
     def _may_be_lost(self, call: Call) -> bool:
-        """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after confirmation."""
-        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "consume"))
+        """Return whether a restore may have lost an attempt. Recovery allows for that after confirmation too."""
+        looks_up_first = call.name.startswith(("recover", "consume"))
         return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 
     def commit_failed(self, process: Process, write: Pending) -> None:
@@ -333,7 +322,7 @@ class Audit:
         """Check that an effect is settled, and that its provider has it if it is accepted."""
         history, provider = self.history(key), self.sim.providers[key]
         self.sim.check(history and history[-1].phase in SETTLED, "effect is not settled", key)
-        is_decided = history and history[-1].via is VIA_RESOLVE and history[-1].reason != late_outcomes.REASON
+        is_decided = history and history[-1].via is VIA_RESOLVE
         if history and history[-1].phase is ACCEPTED and not is_decided:
             is_delivered = provider.deliveries and history[-1].proof == msgspec.json.encode(provider.proof)
             self.sim.check(is_delivered, "accepted effect was not delivered", key)

@@ -17,7 +17,7 @@ from tests.support.stubs import Boom
 
 SECOND: Final = 1_000_000_000
 STEPS_PER_MONOTONIC_SECOND: Final = 200
-"""Polls and timeouts follow the monotonic clock. It is slow, so that a worker does not spend every step on polling."""
+"""Polls and timeouts follow the monotonic clock. It is slow, so that consumers don't spend every step on polling."""
 DRAIN_STEPS_MAX: Final = 50_000
 """Without faults, all calls end within this many steps."""
 
@@ -184,56 +184,19 @@ class Wakeup:
             self._is_set, self._waiter = False, None
 
 
-class Event:
-    """Replaces `threading.Event`. Its waits time out after a few steps."""
+class PollingWakeup:
+    """Replaces the `Wakeup` of the watcher, which relies on its timeout. Its waits time out after a few steps."""
 
-    is_set = False
+    _is_set = False
 
     def set(self) -> None:
-        self.is_set = True
+        self._is_set = True
 
     def wait(self, seconds: float) -> bool:
-        if not self.is_set:
+        if not self._is_set:
             pause(8)
-        return self.is_set
-
-
-class PollingWakeup(Event):
-    """Replaces the `Wakeup` of a worker, which relies on its timeout."""
-
-    def wait(self, seconds: float) -> bool:
-        was_set, self.is_set = super().wait(seconds), False
+        was_set, self._is_set = self._is_set, False
         return was_set
-
-
-class Lock:
-    """Replaces `threading.Lock`."""
-
-    _is_held = False
-
-    def __enter__(self) -> None:
-        pause()
-        while self._is_held:
-            pause(4)
-        self._is_held = True
-
-    def __exit__(self, *_: object) -> None:
-        self._is_held = False
-
-
-class RLock:
-    """Replaces `threading.RLock`."""
-
-    _holder: object = None
-    _depth = 0
-
-    def __enter__(self) -> None:
-        while self._depth and self._holder is not getcurrent():
-            pause(4)
-        self._holder, self._depth = getcurrent(), self._depth + 1
-
-    def __exit__(self, *_: object) -> None:
-        self._depth -= 1
 
 
 class Loop(asyncio.SelectorEventLoop):

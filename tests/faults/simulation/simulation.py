@@ -46,7 +46,6 @@ class Simulation(Scheduler, abc.ABC):
     name: str
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
-    wait_timeout: float = 30
     has_old_logs = False
     """Whether restores are confirmed with logs."""
     rejections: tuple[type[Exception], ...] = ()

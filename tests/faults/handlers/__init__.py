@@ -1,1 +1,0 @@
-"""Random handlers, which check that a job never acts on two paths."""

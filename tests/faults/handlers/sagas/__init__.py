@@ -1,1 +1,0 @@
-"""Random sagas, which must undo exactly what they did."""

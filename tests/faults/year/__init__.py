@@ -1,1 +1,0 @@
-"""The first year of a subscription service. Start with `test_year.py`."""
