@@ -1,1 +1,1 @@
-"""The chaos test of jobs. See `campaign.py`."""
+"""A whole service under mixed faults of its processes, network and database. See `campaign.py`."""

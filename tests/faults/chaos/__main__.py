@@ -1,4 +1,4 @@
-"""Run jobs on three workers while processes, the network and the database fail, and check the outcome.
+"""Run a service in three processes while they, the network and the database fail, and check the outcome.
 
 python -m tests.faults.chaos postgres --seconds 600 --seed 1
 """
@@ -47,8 +47,6 @@ def main() -> int:
         ) as campaign:
             campaign.inject_faults(options.seconds)
             violations = campaign.finish()
-            if not campaign.has_filled_a_limit():
-                violations.append("the widest limit was never full, so it was not tested; run for longer")
             for topic, counts in campaign.coverage().items():
                 missing = [case for case, count in counts.items() if count == 0]
                 if missing:
@@ -56,7 +54,7 @@ def main() -> int:
             print(campaign.summary())
             print("\n".join(violations) or "all checks hold", flush=True)
             if options.store == "postgres":
-                campaign.client.app.journal.backup(directory / "journal")
+                campaign.client.journal.backup(directory / "journal")
     return 1 if violations else 0
 
 

@@ -1,39 +1,35 @@
 """Planted bugs, which show that the checks can fail. Each shows up without a kill, because the provider fails too."""
 
+import os
 from datetime import timedelta
 from typing import Any, Final
 from unittest import mock
 
 import msgspec
 
-from journal import App, Found, Journal, NotPerformed
-from journal._core.effects import outcomes
+from journal import Committed, Journal, Transaction
+from journal._core.consumers.pages import Pager
+from journal._core.effects import lookups, outcomes
 from journal._core.log.tags.reading import TagSelection
 from journal._store import Row
-from journal.app._engine.running.retries import AppCall
-from tests.faults.chaos import ledger
-from tests.faults.simulation.bugs import CONSUMER_BUGS, JOB_BUGS, SERVICE_BUGS, Bug
+from journal.contrib._read_models.tables import _SAVE, Tables
+from tests.faults.chaos import bank, ledger
+from tests.faults.simulation.bugs import CONSUMER_BUGS, Bug
+from tests.faults.simulation.shop.bugs import SHOP_BUGS
 
 
-def _accept_a_miss(real: Any, *arguments: Any) -> Any:
-    try:
-        return (yield from real(*arguments))
-    except NotPerformed:
-        return Found({})
+def _accept_a_miss(_real: Any, lookup: Any, _denial: Exception | None) -> Any:
+    return lookups._found(lookup, "made up")
 
 
-def _ignore_the_answer(real: Any, *arguments: Any) -> Any:
-    yield from real(*arguments)
+def _ignore_the_answer(_real: Any, lookup: Any, _answer: object) -> Any:
+    return lookups._not_found(lookup, None)
 
 
 def _drop_the_result(real: Any, progress: Any, started: Any, value: object) -> Any:
     if "mail" in progress.call.key:
         return outcomes.record_failure(progress, started, TimeoutError())
     return real(progress, started, value)
-
-
-def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
-    return real(*arguments, **options | {"ordered_by": None, "debounce": None})
 
 
 def _reverse_the_effects(real: Any, event: Any) -> Any:
@@ -45,10 +41,20 @@ def _forget_earlier_attempts(real: Any, progress: Any, started: Any, error: Exce
     return real(progress, Row(b"", started.position, record), error)
 
 
-def _with_a_key_of_its_own(real: Any, *arguments: Any, **options: Any) -> Any:
-    if "key" in options:
-        options["once_per"] = options.pop("key")
-    return real(*arguments, **options)
+def _with_a_key_per_process(real: Any, event: Committed, action: str) -> Any:
+    return real(event, f"{action}-{os.getpid()}")
+
+
+def _drop_the_credit(real: Any, tx: Transaction, stream: str, data: Any) -> None:
+    is_credit = isinstance(data, bank.Moved) and data.cents > 0
+    if not is_credit:
+        real(tx, stream, data)
+
+
+def _save_too_little(real: Any, tables: Tables, statement: str, **values: Any) -> Any:
+    if statement == _SAVE and values["position"]:
+        values["position"] -= 1
+    return real(tables, statement, **values)
 
 
 def _overriding(**overrides: Any) -> Any:
@@ -74,20 +80,23 @@ OUTAGE_BUGS: Final = {
 
 BUGS: Final = {
     "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
-    "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
-    "proof is ignored": Bug(AppCall, "ask", _ignore_the_answer, "needed an operator without cause"),
+    "miss counts as a proof": Bug(lookups, "_not_found", _accept_a_miss, "was lost"),
+    "proof is ignored": Bug(lookups, "_found", _ignore_the_answer, "needed an operator without cause"),
     "result of a mail is dropped": Bug(outcomes, "record_success", _drop_the_result, "no fault explains"),
-    "order is ignored": Bug(App, "handler", _without_order, "overtook"),
-    "limit has no bound": JOB_BUGS["limit has no bound"]._replace(violation="exceeded"),
-    "command loads the initial state": SERVICE_BUGS["command loads the initial state"]._replace(violation="old state"),
+    "order is ignored": Bug(Journal, "consumer", _overriding(ordered_by=None), "overtook"),
     "tag finds no event": Bug(TagSelection, "matches", lambda *_: False, "redeemed more than once"),
-    "refusal is not recorded": SERVICE_BUGS["refusal is not recorded"],
-    "relay copies an event twice": SERVICE_BUGS["relay copies an event twice"]._replace(violation="was duplicated"),
-    "checkpoint lags behind its page": SERVICE_BUGS["checkpoint lags behind its page"]._replace(violation="read model"),
     "recover gets no effects": Bug(ledger, "effects_of", lambda *_: {}, "the cursor of recover has passed"),
     "recover gets its effects in reverse": Bug(ledger, "effects_of", _reverse_the_effects, "recover sent"),
     "refusal is final at once": Bug(outcomes, "record_failure", _forget_earlier_attempts, "hides the charge"),
-    "key acts like once_per": Bug(App, "effect", _with_a_key_of_its_own, "transfer was duplicated"),
+    "shared key differs": Bug(Committed, "effect_key", _with_a_key_per_process, "payout was duplicated"),
+    "command loads the initial state": Bug(Transaction, "load", lambda *_: 0, "old state"),
+    "command drops an event": Bug(Transaction, "append", _drop_the_credit, "money has appeared or disappeared"),
+    "checkpoint lags behind its page": Bug(Tables, "_execute_on_row", _save_too_little, "read model"),
+    "page splits a commit": Bug(
+        Pager, "pages", lambda _real, _pager, events, _after: ([each] for each in events), "half a transfer"
+    ),
+    "firing drops the later timers": SHOP_BUGS["firing drops the later timers"]._replace(violation="overtook tick"),
+    "replaced intents run too": SHOP_BUGS["replaced intents run too"]._replace(violation="has taken the path"),
 }
 
 

@@ -1,7 +1,7 @@
-"""Run a steady load of jobs on real workers, inject faults, and check the outcome against the provider's record.
+"""Run a steady load on a real service, inject faults, and check the outcome against the provider's record.
 
-The workers are child processes. The provider, the client, the proxies and the faults are threads of this process. The
-seed determines the faults and the load, but not how they interleave.
+The service's *workers* are child processes. The provider, the client, the proxies and the faults are threads of this
+process. The seed determines the faults and the load, but not how they interleave.
 """
 
 import contextlib
@@ -19,27 +19,28 @@ import msgspec
 
 import journal
 from journal import Committed
-from tests.faults.chaos.archive import Archive
+from tests.faults.chaos import endpoints, ledger, read_models, service, shop
 from tests.faults.chaos.bugs import BUGS
 from tests.faults.chaos.checks import Checks
-from tests.faults.chaos.client import Client, patiently
-from tests.faults.chaos.coupons import redemptions
+from tests.faults.chaos.client import Client
 from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
-from tests.faults.chaos.service import Site
-from tests.support.lines import append_line, read_lines
+from tests.faults.chaos.site import OUTAGE_ERRORS, PassingError, Site, patiently
+from tests.support.lines import read_lines
 from tests.support.processes import Processes
 from tests.support.threads import BackgroundCall
 
 LOAD: Final = 2.5
-"""The client's actions per second. Most submit one job or a few."""
+"""The client's actions per second. Most send one request or a few."""
 WORKER_PAUSE_SECONDS_MAX: Final = 8
 SERVER_PAUSE_SECONDS_MAX: Final = 40
 SETTLE_SECONDS: Final = 60
-"""After the last fault, how long to wait for the next job to finish. It detects hangs and does not measure speed."""
+"""After the last fault, how long to wait for the next request to finish. It only detects hangs."""
 
-OUTAGE_ERRORS: Final = ("JournalUnavailableError", "JournalBusyError")
+EXPECTED_ERRORS: Final = tuple(error.__name__ for error in (*OUTAGE_ERRORS, PassingError))
 STOPS: Final = ("recovery_stopped", "consumer_failed", "consumer_stuck")
+CURSORS: Final = {ledger.CURSOR: None, shop.CURSOR: None, **read_models.STREAMS}
+"""The stream of each cursor, if it has one."""
 
 Deck = Sequence[Callable[[], None]]
 
@@ -98,10 +99,8 @@ class Campaign:
             if own_site.mirror:
                 own_site.mirror.mkdir()
             self.client = Client(processes, own_site, self._provider, self.faults, self._new_rng(), load)
-            stack.callback(self.client.app.close)
+            stack.callback(self.client.close)
             self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
-            self._archive = Archive(self.client.app, directory / "records.jsonl")
-            self._archiving = BackgroundCall(self._run_archive)
             self._load = BackgroundCall(self._run_client)
             stack.callback(self._stop_client)
             for worker in self.workers:
@@ -125,14 +124,9 @@ class Campaign:
         while not self._is_closing.wait(0.02):
             self.client.run_due()
 
-    def _run_archive(self) -> None:
-        while not self._is_closing.wait(0.5):
-            self._archive.catch_up()
-
     def _stop_client(self) -> None:
         self._is_closing.set()
         self._load.result()
-        self._archiving.result()
 
     def _save_records(self) -> None:
         (self._directory / "provider.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self._provider.entries))
@@ -179,8 +173,7 @@ class Campaign:
     def _lose_history(self, server: Server) -> None:
         """Promote a standby that lacks the last seconds, and then follow the operator's guide."""
         with self.client.lock:
-            safe = {job.id for job in self.client.jobs.values() if job.status is not None}
-            self.client.start_slow_handover()
+            safe = {each.id for each in self.client.expected if each.is_finished}
         with contextlib.ExitStack() as stack:
             with self.faults.during(LOSSY):
                 server.detach_standby()
@@ -194,20 +187,21 @@ class Campaign:
 
     def lose_journal(self) -> None:
         """Kill all workers, delete the journal, and restore it from its mirror."""
-        app, location, mirror = self.client.app, self._site.location, self._site.mirror
+        location, mirror = self._site.location, self._site.mirror
         assert mirror is not None
         with contextlib.ExitStack() as stack:
             for worker in self.workers:
                 stack.enter_context(worker.lock)
-            with self.client.lock, self._archive.lock, self.faults.during(LOST_JOURNAL):
+            with self.client.lock, self.faults.during(LOST_JOURNAL):
                 for worker in self.workers:
                     worker.crash()
-                head, events = app.journal.head(), self.client.events()
+                head, events = self.client.journal.head(), self.client.events()
                 shutil.rmtree(location)
-                app.close()
+                self.client.close()
                 journal.restore(mirror, location, lossless=True)
+                self.client.journal = service.open_journal(self._site)
                 # The mirror can have one more commit, if a worker was killed in it.
-                assert app.journal.head() >= head, "the restore has lost records"
+                assert self.client.journal.head() >= head, "the restore has lost records"
                 assert self.client.events()[: len(events)] == events, "the restore has lost or changed events"
             for worker in self.workers:
                 worker.replace()
@@ -219,64 +213,54 @@ class Campaign:
         if self._load.raised:
             raise self._load.raised
         with self.client.lock:
-            cursor = self.client.ledger_cursor()
+            answers = endpoints.answers(self._site)
+            cursor = self.client.cursor(ledger.CURSOR)
             events = self.client.events()
             debits = self.client.ledger_records(events)
             checks = self._checks()
             found = list(checks.violations())
+            found += checks.answer_violations(answers, events)
             found += checks.ledger_violations(events, cursor, debits)
             found += self.client.event_violations(is_final=is_final)
             found += self.client.outages.violations(self._logged())
-        for intent, verdict in self._archive.uncertain:
-            if self.client.cause_of(intent, verdict) is None:
-                found.append(f"no fault explains {verdict}")
         return found
 
     def _logged(self) -> list[Any]:
         return read_lines(self._directory / "events.jsonl")
 
     def _checks(self) -> Checks:
-        return Checks(self.client, self._provider.entries.copy(), self.faults)
+        return Checks(self._site, self.client, self._provider.entries.copy(), self.faults)
 
     def finish(self) -> list[str]:
-        """End the load, wait for all jobs and for `recover`, stop the workers, and return all violations."""
+        """End the load, wait for all requests and cursors, stop the workers, and return all violations."""
         with self.client.lock:
-            self.client.is_submitting = False
-            self.client.outages.end()
+            self.client.end_load()
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.unfinished()))
         # The ledger may still need the operator, and the client may still append.
-        _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
+        self._wait_for_cursors()
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.undelivered()))
         _wait_for_zero(lambda: 0 if self._load.is_done else patiently(self._count_unsettled_notices))
         self._stop_client()
-        _wait_for_zero(partial(self._count_unrecovered, self.client.events()))
-        self.client.wait_for_read_model(SETTLE_SECONDS)
+        self._wait_for_cursors()
+        _wait_for_zero(lambda: len(patiently(self.client.journal.outbox)))
         for worker in self.workers:
             worker.shut_down()
-        self._archive.catch_up()
-        for intent, verdict in self._archive.uncertain:
-            cause = self.client.cause_of(intent, verdict)
-            append_line(self._directory / "uncertain.jsonl", {"cause": cause, "intent": intent, "verdict": verdict})
-        return self.violations(is_final=True) + self._final_violations() + self._unchecked()
+        return self.violations(is_final=True) + self._final_violations()
 
     def _count_unsettled_notices(self) -> int:
-        return len(self.client.notices.unsettled(self.client.app.journal))
+        return len(self.client.notices.unsettled(self.client.journal))
 
-    def _count_unrecovered(self, events: list[Committed]) -> int:
-        cursor = self.client.ledger_cursor()
-        return sum(event.position > cursor for event in events)
+    def _backlogs(self, events: list[Committed]) -> Counter[str]:
+        """Return how many of the events each cursor has yet to pass."""
+        backlogs: Counter[str] = Counter()
+        for name, stream in CURSORS.items():
+            cursor = self.client.cursor(name)
+            backlogs[name] = sum(event.position > cursor and stream in (None, event.stream) for event in events)
+        return backlogs
 
-    def _unchecked(self) -> list[str]:
-        checked = {verdict.position for _, verdict in self._archive.uncertain}
-        return [
-            f"an uncertain effect expired before its cause was checked: {event}"
-            for event in self._logged()
-            if event["event"] == "effect_uncertain" and event["position"] not in checked and not self._is_lossy
-        ]
-
-    def has_filled_a_limit(self) -> bool:
-        """Return whether the provider ever saw all slots of the widest limit in use."""
-        return self._checks().times_full()["proof"] > 0
+    def _wait_for_cursors(self) -> None:
+        events = self.client.events()
+        _wait_for_zero(lambda: self._backlogs(events).total())
 
     def coverage(self) -> dict[str, dict[str, int]]:
         """Return how often each situation occurred that a long run must include."""
@@ -285,77 +269,70 @@ class Campaign:
         timeouts = [event for event in logged if event["event"] == "ledger_timed_out"]
         blocks = [event for event in logged if event["event"] == "ledger_block_left"]
         busy_blocks = sum(checks.was_consuming(event["process"], event["left_at"]) for event in blocks)
+        actions = Counter(entries[0].request.action for entries in checks.deliveries.values())
+        texts = Counter(each.text for each in self.client.expected)
         coverage = {
             "ledger's effects": checks.ledger_counts(),
             "timeouts": {"all": len(timeouts), "after an effect": sum(event["ran"] > 0 for event in timeouts)},
             "blocks left": {"all": len(blocks), "during an effect": busy_blocks},
             "ledger's refusals": checks.refusal_counts("ledger"),
-            "jobs' refusals": checks.refusal_counts("bill"),
-            "shared keys": checks.transfer_counts(),
+            "trips' refusals": checks.refusal_counts("trip"),
+            "trips": {"paid": actions["tickets"], "compensated": actions["apologize"]},
+            "expenses": {"approved": texts["approved"], "expired": texts["expired"]},
+            "shared keys": checks.payout_counts(),
         }
         if self._site.is_long:
-            coverage["notices"] = self.client.notices.counts(self.client.app.journal)
+            coverage["notices"] = self.client.notices.counts(self.client.journal)
             coverage["blocked streams"] = self.client.outages.counts(logged)
         if self._site.mirror:
             coverage["mirror"] = {"lost journals": sum(fault.kind == LOST_JOURNAL for fault in self.faults)}
         return coverage
 
     def _final_violations(self) -> list[str]:
-        app = self.client.app
-        found = [f"{job.id} did not finish" for job in self.client.unfinished()]
-        for info in app.jobs():
-            is_late_tick = info.handler == "sweep" or (info.handler == "tick" and info.id not in self.client.jobs)
-            if info.status == "parked":
-                found.append(f"{info.id} needed an operator without cause: {info}")
-            elif info.status not in ("completed", "failed", "cancelled") and not is_late_tick:
-                found.append(f"{info.id} is still {info.status}: {info}")
-        if behind := self._count_unrecovered(self.client.events()):
-            found.append(f"the cursor of recover is {behind} events before the end")
-        found += [f"verify found {finding}" for finding in app.journal.verify(deep=True)]
+        j = self.client.journal
+        found = [f"{each.id} did not finish" for each in self.client.unfinished()]
+        for name, behind in self._backlogs(self.client.events()).items():
+            if behind:
+                found.append(f"cursor {name!r} is {behind} events before the end")
+        found += [f"a timer is left: {timer}" for timer in j.timers()]
+        found += [f"an entry is left in the outbox: {entry}" for entry in j.outbox()]
+        found += [f"verify found {finding}" for finding in j.verify(deep=True)]
         if self._site.mirror:
             found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]
-        if not self._is_lossy and app.journal.restored() is not None:
+        if not self._is_lossy and j.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in self._logged():
-            if event["event"] == "worker_failed" and not event["error"].startswith(OUTAGE_ERRORS):
-                found.append(f"a worker logged an error that no outage explains: {event}")
-            if event["event"] == "ledger_failed":
-                found.append(f"the ledger raised an error that no outage explains: {event['error']}")
+            if event["event"] in ("call_failed", "consumer_ended"):
+                found.append(f"a worker raised an error that no outage explains: {event['error']}")
+            is_exception = event["event"] == "consumer_failed" and not event.get("key")
+            if is_exception and not event["error"].startswith(EXPECTED_ERRORS):
+                found.append(f"{event['consumer']!r} logged an error that no outage explains: {event['error']}")
             if event["event"] in STOPS and event.get("reason") in ("conflict", "corrupt", "orphaned"):
-                found.append(f"the ledger stopped at {event['key']} with the reason {event['reason']}")
+                found.append(f"a cursor stopped at {event['key']} with the reason {event['reason']}")
         return list(dict.fromkeys(found))  # Every call may raise the same error.
 
     def summary(self) -> str:
-        jobs, entries = self.client.jobs.values(), self._provider.entries
-        deliveries = self._checks().deliveries
+        expected, entries = self.client.expected, self._provider.entries
+        checks = self._checks()
+        deliveries = checks.deliveries
         logged = self._logged()
         events = Counter(event["event"] for event in logged)
         stops = Counter(event["reason"] for event in logged if event["event"] == "recovery_stopped")
-        behind = self._count_unrecovered(self.client.events())
-        children = sum(key.endswith("/ship") for key in deliveries)
-        causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
-        redeemed = redemptions(self.client.app.journal)
+        causes = Counter(checks.cause_of(mail) for mail in self.client.operator.uncertain_mails)
         lines = {
-            "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
-            "still stored": sum(1 for _ in self.client.app.jobs()),
+            "requests": f"{len(expected)}: {dict(Counter(each.kind for each in expected))}",
             "faults": f"{len(self.faults)}: {dict(Counter(fault.kind for fault in self.faults))}",
             "releases": self.faults.release() + 1,
-            "pauses": dict(Counter(pause.kind for pause in self.client.pauses)),
-            "sweeps": sum(key.endswith("/end") for key in deliveries),
+            "pauses": len(self.client.operator.pauses),
             "events": len(self.client.events()),
-            "coupons by winner": dict(Counter(event.data.id.rpartition("-")[2] for event in redeemed)),
             "rebuilds": self.client.rebuilds,
             "effects": len(deliveries),
             **self.coverage(),
-            "ledger's backlog": behind,
             "stops of recover": dict(stops),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
-            "limits were full": self._checks().times_full(),
-            "uncertain": f"{len(causes)}: {dict(Counter(cause.kind if cause else 'unexplained' for cause in causes))}",
+            "uncertain mails": dict(causes),
             "late outcomes": events["effect_reported_late"],
-            "rewound jobs": sum(job.is_rewound for job in jobs),
-            "needed an operator": f"{len(dict(self.client.interventions))} jobs: "
-            f"{dict(Counter(cause for _, cause in self.client.interventions))}",
+            "rewound requests": sum(each.is_rewound for each in expected),
         }
         return "\n".join(f"{name:>18}: {value}" for name, value in lines.items())

@@ -1,7 +1,7 @@
 """A rule across streams, which only a tag enforces: each coupon is redeemed once.
 
-The purchases of a group compete with each other and with the client for the group's two coupons. A release that lacks
-the tag has already redeemed the first.
+The requests of a group compete for the group's two coupons. A release that lacks the tag has already redeemed the
+first.
 """
 
 from collections import defaultdict
@@ -27,7 +27,7 @@ BY_CODE: Final = Tag("coupon", Redeemed, lambda event: event.code, past_compacte
 
 
 def codes_of(name: str) -> tuple[str, str]:
-    """Return the coupons for a name such as `purchase-7-2`, whose group is `purchase-7`."""
+    """Return the coupons for a name such as `coupon-7-2`, whose group is `coupon-7`."""
     group = name.rpartition("-")[0]
     return f"{group}/first", f"{group}/second"
 
@@ -47,16 +47,12 @@ def redeem_first(journal: Journal, name: str) -> None:
     journal.append(f"coupons-{name}", Redeemed(name, code), op_id=name)
 
 
-def redemptions(journal: Journal) -> list[Committed[Redeemed]]:
-    """Read the events without the tag."""
-    return [event for event in notices.other_events(journal) if isinstance(event.data, Redeemed)]
-
-
-def violations(journal: Journal, *, is_final: bool = False) -> Iterator[str]:
+def violations(journal: Journal, events: list[Committed], *, is_final: bool) -> Iterator[str]:
     """Check that each coupon has one event, and that the tag finds it."""
     holders = defaultdict(list)
-    for event in redemptions(journal):
-        holders[event.data.code].append(event.data.id)
+    for event in events:
+        if isinstance(event.data, Redeemed):
+            holders[event.data.code].append(event.data.id)
     for code, names in holders.items():
         if len(names) > 1:
             yield f"coupon {code} was redeemed more than once: {names}"

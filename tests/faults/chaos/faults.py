@@ -13,7 +13,8 @@ from functools import partial
 from typing import Final
 
 import journal
-from tests.faults.chaos.service import SILENCE, Site, work
+from tests.faults.chaos.service import work
+from tests.faults.chaos.site import SILENCE, Site
 from tests.support.network import Proxy
 from tests.support.postgres import sql
 from tests.support.processes import KILLED, Processes
@@ -51,18 +52,6 @@ class Faults(list[Fault]):
     def release(self) -> int:
         """Return the release for a new worker. Deployments grow rarer, so that a run of any length has several."""
         return sum(fault.kind in ("SIGKILL", "SIGTERM") for fault in self).bit_length()
-
-    def exit_of(self, pid: int) -> Fault | None:
-        return next((one for one in self if one.pid == pid and one.kind in ("SIGKILL", "SIGTERM")), None)
-
-
-def seconds_without(faults: list[Fault], start: float, end: float) -> float:
-    """Return how much of a period lies outside of some faults, which are in the order of their starts."""
-    seconds = 0.0
-    for fault in faults:
-        seconds += max(min(fault.started_at, end) - start, 0)
-        start = max(start, fault.ended_at)
-    return seconds + max(end - start, 0)
 
 
 class Server(ReplicatedServer):

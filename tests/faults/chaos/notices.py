@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from journal import Committed, Journal, Key, NotPerformed
 from journal.admin import Admin
-from journal.errors import SequenceConflictError
+from journal.errors import CompactedCursorError, SequenceConflictError
 from tests.faults.chaos.provider import CONCURRENT_CONSUMER, Entry, Provider
 
 PREFIX: Final = "notices-"
@@ -46,10 +46,14 @@ def key_of(stream: str, sequence: int) -> str:
 
 
 def other_events(journal: Journal) -> list[Committed]:
-    """Return all events but the notices. A read of all streams would raise once one of those is forgotten."""
-    streams = [stream for stream in journal.streams() if stream not in STREAMS]
-    events = [event for stream in streams for event in journal.read(stream)]
-    return sorted(events, key=lambda event: event.position)
+    """Return all events but the notices, as they were at one moment."""
+    head = journal.head()
+    try:
+        events = [event for event in journal.read() if event.stream not in STREAMS]
+    except CompactedCursorError:  # Some notices have been forgotten.
+        streams = [stream for stream in journal.streams() if stream not in STREAMS]
+        events = [event for stream in streams for event in journal.read(stream)]
+    return sorted((event for event in events if event.position <= head), key=lambda event: event.position)
 
 
 def _is_final(entry: Entry) -> bool:

@@ -18,8 +18,6 @@ WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request 
 UNRELIABLE: Final[dict[Outcome, int]] = {"answered": 50, "reply lost": 25, "request lost": 25}
 LATENCY_SECONDS_MAX: Final = 0.2
 """The longest delay in each direction. A request can thus arrive after its sender has died."""
-WORK_SECONDS: Final = {"proof": 0.4}
-"""Delays the answers to some actions, so that their calls overlap even on a busy machine."""
 CONSUMER_SECONDS: Final = 0.5
 """Delays the answers to a concurrent consumer, so that it has time to read on."""
 CONCURRENT_CONSUMER: Final = "concurrent consumer"
@@ -101,6 +99,10 @@ class Provider(socketserver.ThreadingTCPServer):
         self.shutdown()
         self.server_close()
 
+    def attempts(self, key: str) -> list[Entry]:
+        with self._lock:
+            return [entry for entry in self.entries if entry.request.key == key]
+
     def finish_request(self, request: object, client_address: object) -> None:
         assert isinstance(request, socket.socket)
         try:
@@ -125,7 +127,6 @@ class Provider(socketserver.ThreadingTCPServer):
             elif request.action == DEBIT:
                 outcome = self._decide_debit(request.key)
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
-            answered_at += WORK_SECONDS.get(request.action, 0)
             if request.text.endswith(CONCURRENT_CONSUMER):
                 answered_at += CONSUMER_SECONDS
             if request.action != "lookup":
@@ -141,7 +142,7 @@ class Provider(socketserver.ThreadingTCPServer):
         if key in self._debits:
             return "declined"
         self._debits.add(key)
-        sender = key.partition("-")[0]  # The jobs and the ledger each get every outcome.
+        sender = key.partition("-")[0]  # The shop and the ledger each get every outcome.
         return next(self._first_debits[sender])
 
     def _carry_out(self, request: Request) -> str | None:

@@ -11,8 +11,8 @@ import journal
 from tests.faults.chaos import client
 from tests.faults.chaos.bugs import BUGS, LONG_BUGS, OUTAGE_BUGS
 from tests.faults.chaos.campaign import Campaign
+from tests.faults.chaos.ledger import ORDERS, Placed
 from tests.faults.chaos.notices import Notices
-from tests.faults.chaos.purchases import ORDERS, Placed
 from tests.support.processes import Processes
 from tests.support.threads import wait_until
 
@@ -21,17 +21,19 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 ONE_CONSUMER: dict[str, Any] = {"is_long": True, "workers": 1, "load": 0}
 
 
-def test_jobs_survive_chaos_on_lmdb(processes: Processes, tmp_path: Path) -> None:
+def test_service_survives_chaos_on_lmdb(processes: Processes, tmp_path: Path) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1) as campaign:
         campaign.inject_faults(3)
         assert campaign.finish() == []
+        assert campaign.coverage()["trips"]["compensated"] > 0
 
 
 @pytest.mark.usefixtures("new_cluster")  # Deselects the test if PostgreSQL is not installed.
-def test_jobs_survive_chaos_on_postgres(processes: Processes, tmp_path: Path) -> None:
+def test_service_survives_chaos_on_postgres(processes: Processes, tmp_path: Path) -> None:
     with Campaign(processes, tmp_path, "postgres", seed=1) as campaign:
         campaign.inject_faults(3)
         assert campaign.finish() == []
+        assert campaign.coverage()["trips"]["compensated"] > 0
 
 
 def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
@@ -71,10 +73,10 @@ def test_notices_survive_the_kill_of_a_consumer_at_its_bound(
         assert has_counted("blocked events", "events behind them", "kills")
 
 
-def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processes: Processes, tmp_path: Path) -> None:
+def test_four_workers_that_are_killed_at_random_fire_each_timer_once(processes: Processes, tmp_path: Path) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1, workers=4, load=0) as campaign:
         campaign.inject_faults(5, [[worker.kill] for worker in campaign.workers])
-        wait_until(lambda: len(campaign.client.jobs) >= 4, is_expensive=True)
+        wait_until(lambda: len(campaign.client.expected) >= 4, is_expensive=True)
         assert campaign.finish() == []
 
 
@@ -131,6 +133,6 @@ def test_restore_from_a_stale_mirror_is_found(
     monkeypatch.setattr(journal, "restore", restore_stale_copy)
     with Campaign(processes, tmp_path, "lmdb", seed=1, is_long=True, load=0) as campaign:
         campaign.lose_journal()
-        campaign.client.app.journal.append(ORDERS, Placed("lost"), op_id="lost")
+        campaign.client.journal.append(ORDERS, Placed("lost"), op_id="lost")
         with pytest.raises(AssertionError, match="the restore has lost"):
             campaign.lose_journal()

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._core.commands import CommandCall, Transaction
+from journal._core.commands import CommandCall
 from journal._core.consumers.concurrent import attempts
 from journal._core.consumers.concurrent.attempts import Attempts
 from journal._core.consumers.concurrent.feed import Feed
@@ -20,23 +20,10 @@ from journal._core.effects.calls import EffectCall, Progress
 from journal._core.effects.restore import lost_attempts
 from journal._core.log import restores
 from journal._core.requests import Acquire, Run
-from journal._core.stored_jobs import reading, topics
-from journal._format import job_index as keys
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._format.tables import DEFERRED_EVENTS
 from journal._storage import gaps
 from journal._store import STREAMS, Write
-from journal.app._engine.changes import endings
-from journal.app._engine.limits import permits
-from journal.app._engine.limits.limits import LimitState, LimitStates
-from journal.app._engine.limits.permits import Permit
-from journal.app._engine.queue import relay
-from journal.app._engine.running import history
-from journal.app._engine.running.branches import CallReplay
-from journal.app._engine.running.command_calls import CommandInJob
-from journal.app._engine.running.execution import Execution
-from journal.app._engine.running.recording import JobRecorder, Recorder
-from journal.app.read_models.tables import Tables
 from recovery import Verdict
 from recovery.halts import Halts
 from recovery.scheduling.scheduler import Scheduler
@@ -77,22 +64,8 @@ def _do_nothing(*_: Any) -> Any:
     return ()
 
 
-def _find_nothing(*_: Any) -> Any:
-    yield from ()
-
-
 def _without_suspicion(real: Any, *arguments: Any) -> Any:
     return lost_attempts.RestoreReview(real(*arguments).restore_id)
-
-
-def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
-    """Let the first owner decide whether all owners are alive."""
-    return set(owners) if real(source, sorted(owners)[:1]) else set()
-
-
-def _without_limits(real: Any, permit: Permit) -> Any:
-    """Let an effect with limits start under the plain guards of one that has none."""
-    return (yield from real(permit)) or Write({keys.pause_key("effect", permit.spec.name): 0})
 
 
 def _skip_stop(real: Any, consumer: EffectConsumer) -> Any:
@@ -197,84 +170,4 @@ CONSUMER_BUGS: Final = {
         "lost checkpoint",
         _MIXED | {"restore": 1},
     ),
-}
-
-
-def _replay_nothing(real: Any, *arguments: Any) -> Any:
-    yield from real(*arguments)
-    return []
-
-
-def _copy_twice(real: Any, *arguments: Any) -> Any:
-    copies = real(*arguments)
-    return copies + [replace(each, op_id=f"{each.op_id}-again") for each in copies]
-
-
-def _save_too_little(real: Any, tables: Tables, checkpoint: Any) -> Any:
-    return real(tables, replace(checkpoint, scanned=max(checkpoint.scanned - 1, 0)))
-
-
-SERVICE_BUGS: Final = {
-    "command loads the initial state": Bug(Transaction, "load", lambda *_: 0, "decides on the current state"),
-    "refusal is not recorded": Bug(CommandInJob, "_pin_refusal", lambda _real, _call, error: error, "diverged"),
-    "replay returns no events": Bug(CommandInJob, "_replay_events", _replay_nothing, "returns its events"),
-    "relay drops an event": Bug(
-        relay, "_copies", lambda real, *arguments: real(*arguments)[:-1], "follow the events|one job"
-    ),
-    "relay copies an event twice": Bug(relay, "_copies", _copy_twice, "one job"),
-    "checkpoint lags behind its page": Bug(Tables, "save", _save_too_little, "each event once"),
-}
-"""Those for the generated applications."""
-
-_CROWD: Final = {"processes": 4, "callers": 12, "orders": 5, "calls": 7, "always-silent": 0}
-_FLOW: Final = _CROWD | {"time": True, "steps": 500}
-_LIMITED: Final = _FLOW | {"call limits": True, "handler limit": True}
-
-JOB_BUGS: Final = {
-    "intent ignores the claim": Bug(
-        JobRecorder,
-        "build",
-        lambda _, *arguments: Recorder.build(*arguments),
-        "claim|finished job",
-        {"cancel-races": 0.5},
-    ),
-    "suspension can be caught": Bug(Execution, "is_suspended", lambda *_: False, "after its suspension"),
-    "delivery does not wake the job": Bug(
-        topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}
-    ),
-    "cancelled intent stays open": Bug(
-        endings,
-        "_unsettled_effects",
-        _do_nothing,
-        "not reconciled",
-        {"reply-lost": 0.8, "cancel-races": 0.5, "orders": 5, "steps": 500, "kill": 0, "resolve": 0},
-    ),
-    "changed code is not detected": Bug(
-        history.CallHistory,
-        "requirements",
-        _do_nothing,
-        "duplicate|replay|stranded",
-        {"application-raises": 0.6, "deploys": True, "calls": 7},
-    ),
-    "live claim is taken": Bug(reading, "dead_among", lambda _real, _source, owners: set(owners), "live worker"),
-    "one owner stands for all": Bug(reading, "dead_among", _judge_by_first_owner, "live worker", _CROWD),
-    "path is not checked": Bug(
-        CallReplay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
-    ),
-    "intent is not guarded by its limits": Bug(
-        Permit, "guessed_write", _without_limits, "exceeded|not counted", _LIMITED
-    ),
-    "limit has no bound": Bug(LimitState, "room", lambda *_: 1, "exceeded", _LIMITED),
-    "freed slot wakes no job": Bug(LimitStates, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
-    "dead owner keeps its slots": Bug(
-        permits, "_free_slots", lambda *_: Write(), "neglect|stranded|freed|never became idle", _LIMITED
-    ),
-    "pause is ignored": Bug(
-        Permit,
-        "taker",
-        lambda real, permit, now, **_: real(permit, now, obeys_pause=False),
-        "paused",
-        _FLOW | {"pauses": True, "call limits": True},
-    ),
-    "message is taken twice": Bug(topics.Inbox, "note_call", _do_nothing, "message", {"messages": True}),
 }

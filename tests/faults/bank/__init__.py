@@ -1,1 +1,0 @@
-"""The bank in docs/examples, under load and with faults."""
