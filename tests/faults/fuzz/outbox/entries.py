@@ -5,11 +5,11 @@ from random import Random
 from typing import Any
 
 from journal._support.sizes import VALUE_BYTES_MAX
-from tests.support.outbox import FORGED_COPY, call_function, insert_stored, stored_entry
+from tests.support.outbox import call_function, insert_stored, stored_entry
 
 _NUMBERS = [-(2**63), -2, -1, 0, 1, 2**31, 2**61, 2**62, 2**63 - 1]
 _TEXTS = ["", " ", "\0", "a\nb", "\x1b[2J", "<script>", "%s", "../..", "é" * 127, "é" * 128, "x" * 4096, "x" * 4097]
-_NAMES = ["work", "approve", "pay", "on/pay", "on/new", "schedule/yearly", "order-1", "handler:work", *_TEXTS]
+_NAMES = ["order-1", "order-", "other", *_TEXTS]
 _TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 _PAYLOADS = [
     *(b"", b" ", b"1\n", b"\t\r\n 1 ", b"1\x0c", b"1 2", b"{", b"null", b"NaN", b"-0", b"1e999", b"\xef\xbb\xbf1"),
@@ -22,14 +22,18 @@ _PAYLOADS = [
     b'{"$type":"Unknown"}',
     b'{"$type":[]}',
     b' { "$type" : "Refund", "cents" : 3, "more" : ' + b"[" * 127 + b"]" * 127 + b" } ",
-    FORGED_COPY,
 ]
 _HOSTILE: dict[str, list[Any]] = {
     "stream": _NAMES,
-    "op_id": ["order-1/1/real", "2999-01-01T00:00:00Z", "2999-01-01T00:00:00Z-manual", "same", *_TEXTS],
+    "op_id": ["same", "expiry#timer", "sales#timer@2999-01-01", *_TEXTS],
     "actor": ["admin", *_TEXTS],
     "at": _NUMBERS,
     "payload": _PAYLOADS,
+    "metadata": [
+        *(b"{}", b"[]", b'{"a":1}', b'{"a":"b"}\n', b'{"a":"1","a":"2"}', b'{"$imported":"1"}', b'{"a":"\xff"}'),
+        *(b'{"a":"\\u0000"}', b'{"traceparent":"\\n"}', b'{"a":"%b"}' % (b"x" * 16_384), b"[" * 100_000),
+    ],
+    # The library leaves the other fields empty, but a role can still fill them.
     "not_before": _NUMBERS,
     "handler": _NAMES,
     "labels": [
@@ -44,10 +48,6 @@ _HOSTILE: dict[str, list[Any]] = {
     "event_id": _TEXTS,
     "trace": [_TRACE, _TRACE + "\n", *_TEXTS],
     "root": _NUMBERS,
-    "metadata": [
-        *(b"{}", b"[]", b'{"a":1}', b'{"a":"b"}\n', b'{"a":"1","a":"2"}', b'{"$imported":"1"}', b'{"a":"\xff"}'),
-        *(b'{"a":"\\u0000"}', b'{"traceparent":"\\n"}', b'{"a":"%b"}' % (b"x" * 16_384), b"[" * 100_000),
-    ],
     "in_reaction": [True],
     "family": ["0" * 32, "0" * 32 + "\n", *_TEXTS],
 }
@@ -56,21 +56,24 @@ _UNKNOWN_FIELDS = [b"\xc0", b"\x91" * 1000 + b"\xc0", b"\x81\x01" * 1000 + b"\xc
 _REASONS = ["", "FORGED", "the entry is malformed: FORGED", "FORGED" * 1000]
 
 
-def valid_fields(random: Random, number: int, waiting_jobs: list[str]) -> dict[str, Any]:
-    """Return the fields of a job, an event or a message that the service admits."""
-    common = {"op_id": f"entry-{number}", "at": time.time_ns()}
-    job = {"stream": "work", "handler": "work", "payload": b"%d" % number, "labels": [("number", str(number))]}
-    event = {"stream": f"order-{number % 3}", "actor": "admin", "payload": b'{"$type":"Refund","cents":%d}' % number}
-    message = {"stream": "approve", "handler": "approve", "event": "approval", "op_id": random.choice(waiting_jobs)}
-    kinds: list[dict[str, Any]] = [job, job, event, message]
-    return common | random.choice(kinds)
+def valid_fields(number: int) -> dict[str, Any]:
+    """Return the fields of an event that the service admits."""
+    return {
+        "stream": f"order-{number % 3}",
+        "op_id": f"entry-{number}",
+        "at": time.time_ns(),
+        "actor": "admin",
+        "payload": b'{"$type":"Refund","cents":%d}' % number,
+    }
 
 
 def insert_hostile(connection: Any, journal_id: str, random: Random, valid: dict[str, Any]) -> None:
     """Insert a variation of a valid entry, through a SQL function or directly as a row."""
     fields = valid | {name: random.choice(_HOSTILE[name]) for name in random.sample([*_HOSTILE], random.randint(1, 3))}
+    if random.random() < 0.2:
+        del fields["actor"]  # An entry without an actor can use the other SQL function.
     if random.random() < 0.1:
-        fields["payload"] = _damaged(random, fields.get("payload", b"1"))
+        fields["payload"] = _damaged(random, fields["payload"])
     if random.random() < 0.0005:
         fields["payload"] = b'"%b"' % (b"x" * (VALUE_BYTES_MAX - random.choice([1, 2])))
     has_too_many_labels = len(fields.get("labels", ())) > 8  # The function would raise.

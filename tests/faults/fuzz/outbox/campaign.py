@@ -2,9 +2,8 @@
 
 import contextlib
 import dataclasses
-import time
 from collections import Counter
-from datetime import datetime
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -12,16 +11,12 @@ from typing import Any
 from starlette.testclient import TestClient
 
 import journal
-from journal import App, Committed
+from journal import Committed, Intent
 from journal._support import sizes
-from journal.admin import Admin
 from journal.ui import create_app
-from tests.faults.outbox import entries
+from tests.faults.fuzz.outbox import entries
 from tests.support import cli
 from tests.support.postgres import connect, sql
-
-_WAITING_JOBS = [f"waiting-{number}" for number in range(20)]
-_DELAY_NS_MAX = 74 * 365 * 86_400 * 10**9
 
 
 @dataclasses.dataclass
@@ -39,52 +34,44 @@ def _apply(total: int, event: Refund | Note) -> int:
 
 
 class Service:
-    """An app with a reducer, `authorize`, a reaction, two handlers and a schedule."""
+    """A journal with a reducer and `authorize`, and an effect for each refund."""
 
     def __init__(self, location: str) -> None:
         self.paid: list[tuple[str, str, int]] = []
-        self.worked: set[int] = set()
         total = journal.Reducer(initial=int, apply=_apply, type=int, prefix="order-")
-        self.app = app = App(location, events=Refund | Note, state=total, authorize=lambda actor, *_: actor == "admin")
+        self.journal = journal.open(
+            location, events=Refund | Note, state=total, authorize=lambda actor, *_: actor in ("admin", "")
+        )
 
-        @app.reaction(Refund, name="pay")
-        def pay(event: Committed[Refund]) -> None:
-            self.paid.append((event.stream, event.op_id, event.data.cents))
+    def recover(self) -> None:
+        """Drain the outbox, and pay the refunds."""
+        assert self.journal.recover("refunds", intents=self._intents, start="beginning").stopped is None
 
-        @app.handler(name="work")
-        def work(number: int) -> None:
-            self.worked.add(number)
-
-        @app.handler(name="approve")
-        def approve() -> None:
-            app.wait_for("approval")
-
-        @app.schedule("0 0 1 1 *", name="yearly")
-        def yearly(at: datetime) -> None:
-            pass
-
-        self.approve = approve
+    def _intents(self, event: Committed[Refund | Note]) -> list[Intent]:
+        if not isinstance(event.data, Refund):
+            return []
+        pay = partial(self.paid.append, (event.stream, event.op_id, event.data.cents))
+        return [Intent(event.effect_key("pay"), pay)]
 
     def close(self) -> None:
-        self.app.close()
+        self.journal.close()
 
 
 def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) -> dict[str, int]:
     """Insert `count` hostile entries and some valid ones into a new journal, run all checks, and return the counts."""
     with contextlib.closing(Service(url)) as service:
-        j = service.app.journal
-        service.approve.submit_all([(op_id, None) for op_id in _WAITING_JOBS])
-        service.app.recover()
+        j = service.journal
+        service.recover()
         valid = _fill(url, j.journal_id, Random(seed), count)
         _check_tools(j, url)
         j.backup(directory / "waiting")
 
-        service.app.recover()
+        service.recover()
         j.append("order-1", Refund(7), op_id="real", actor="admin")
-        service.app.recover()
+        service.recover()
         refused = _refusals(j)
         assert not valid.keys() & refused.keys(), "a valid entry was refused"
-        assert {int(each["payload"]) for each in valid.values() if each["stream"] == "work"} <= service.worked
+        assert {each["op_id"] for each in valid.values()} <= {op_id for _, op_id, _ in service.paid}
         _check_admitted(service)
         _check_tools(j, url)
         j.backup(directory / "drained")
@@ -93,10 +80,11 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
     # A local copy of the waiting entries must come to the same decisions.
     journal.restore(directory / "waiting", directory / "restored")
     with contextlib.closing(Service(str(directory / "restored"))) as service:
-        service.app.recover()
-        assert _refusals(service.app.journal).keys() == refused.keys()
+        service.journal.confirm_restored(without_logs=True, look_up_for=0)
+        service.recover()
+        assert _refusals(service.journal).keys() == refused.keys()
         _check_admitted(service)
-        _check_tools(service.app.journal)
+        _check_tools(service.journal)
 
     for source, target in ((url, directory / "moved"), (directory / "moved", second_url)):
         moved = cli.run("store", "move", source, target)
@@ -115,9 +103,9 @@ def _fill(url: str, journal_id: str, random: Random, count: int) -> dict[int, di
     valid = {}
     with connect(url) as connection:
         for number in range(count):
-            entries.insert_hostile(connection, journal_id, random, entries.valid_fields(random, number, _WAITING_JOBS))
+            entries.insert_hostile(connection, journal_id, random, entries.valid_fields(number))
             if random.random() < 0.1:
-                fields = entries.valid_fields(random, count + number, _WAITING_JOBS)
+                fields = entries.valid_fields(count + number)
                 valid[entries.insert_valid(connection, journal_id, fields)] = fields
     return valid
 
@@ -132,11 +120,11 @@ def _refusals(j: journal.Journal) -> dict[int, str]:
 
 
 def _check_admitted(service: Service) -> None:
-    """Check that events have passed the checks, that each has one reaction, and that jobs are within their limits."""
-    j = service.app.journal
+    """Check that the events have passed the checks, and that each refund was paid once."""
+    j = service.journal
     events = list(j.read())
     for event in events:
-        assert event.actor == "admin"
+        assert event.actor in ("admin", "")
         assert len(event.stream.encode()) <= sizes.STREAM_BYTES_MAX
         assert len(event.op_id.encode()) <= sizes.OP_ID_BYTES_MAX
         assert "$imported" not in event.metadata
@@ -144,19 +132,6 @@ def _check_admitted(service: Service) -> None:
     assert sorted(service.paid) == sorted(refunds)
     assert 999_999 not in [cents for _, _, cents in refunds], "ambiguous JSON was admitted"
     assert j.load("order-1").state == sum(cents for stream, _, cents in refunds if stream == "order-1")
-
-    admin, after = Admin(j), None
-    for job in admin.jobs(labels={"name": "<script>"}).jobs:
-        assert job.labels == {"name": "<script>"}
-    while True:
-        page = admin.jobs(after=after, limit=500)
-        for job in page.jobs:
-            assert len(job.labels) <= sizes.LABELS_MAX
-            assert all(len(text.encode()) <= sizes.KEY_BYTES_MAX for label in job.labels.items() for text in label)
-            assert (job.due_at or 0) < time.time_ns() + _DELAY_NS_MAX
-            assert not (job.handler == "yearly" and job.id.startswith("2999-01-01T00:00:00Z"))
-        if (after := page.next) is None:
-            break
 
 
 def _unexpected_findings(j: journal.Journal) -> list[str]:
@@ -168,13 +143,13 @@ def _check_tools(j: journal.Journal, url: str | None = None) -> None:
     """Check that each tool works."""
     assert _unexpected_findings(j) == []
     with TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
-        for page in ("/", "/jobs", "/streams", "/handlers", "/schedules"):
+        for page in ("/", "/streams", "/effects", "/consumers"):
             assert site.get(page).status_code == 200, page
     if url is None:  # A command cannot open a local journal that this process has open.
         return
-    for command in ("status", "jobs", "store outbox", "store stats"):
+    for command in ("status", "store outbox", "store stats"):
         result = cli.run(*command.split(), url)
         assert result.exit_code in (0, 1), result.output
         assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
-    for view in ("outbox", "operations", "jobs"):
+    for view in ("outbox", "operations"):
         sql(url, f"SELECT sum(length(each::text)) FROM {view} AS each")

@@ -1,11 +1,11 @@
-"""A short campaign. Use `python -m tests.faults.outbox` for a long one."""
+"""A short campaign. Use `python -m tests.faults.fuzz.outbox` for a long one."""
 
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.faults.outbox.campaign import run
+from tests.faults.fuzz.outbox.campaign import run
 
 pytestmark = [pytest.mark.slow, pytest.mark.postgres]
 

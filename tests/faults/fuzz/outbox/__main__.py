@@ -5,11 +5,11 @@ import logging
 import tempfile
 from pathlib import Path
 
-from tests.faults.outbox.campaign import run
+from tests.faults.fuzz.outbox.campaign import run
 from tests.support.postgres import Cluster, cluster_root, with_schema
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="python -m tests.faults.outbox", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.fuzz.outbox", description=__doc__)
     parser.add_argument("--entries", type=int, default=10_000)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
