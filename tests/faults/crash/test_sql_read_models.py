@@ -18,7 +18,7 @@ from journal._support import databases
 from journal.contrib import sql
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
-from tests.support.read_models import catch_up
+from tests.support.read_models import catch_up, running
 
 pytestmark = pytest.mark.slow
 
@@ -63,12 +63,17 @@ class ProjectionInjector(CrashInjector):
             super().reach(point)
 
 
-def deploy_and_crash(shop: Shop, version: int, crash_at: int) -> None:
+def install_injector(crash_at: int) -> CrashInjector:
     injector = ProjectionInjector(crash_at)
     around(databases._Sqlite, "execute", injector, lambda *_, **__: "statement")
     around(databases._Psycopg, "execute", injector, lambda *_, **__: "statement")
     around(psycopg.Transaction, "__exit__", injector, lambda *_: "commit")
     around(GroupCommit, "commit", injector, lambda *_: "change of the cursor")
+    return injector
+
+
+def deploy_and_crash(shop: Shop, version: int, crash_at: int) -> None:
+    injector = install_injector(crash_at)
     with journal.open(shop.location) as j, injector.armed():
         catch_up(shop.model(version), j)
 
@@ -91,6 +96,31 @@ def test_kill_during_a_reset_or_a_page_loses_and_repeats_no_event(processes: Pro
 
             assert shop.rows() == [(version, position) for position in positions]
     assert crash_at > 25
+
+
+def continue_and_crash(shop: Shop, crash_at: int) -> None:
+    injector = install_injector(crash_at)
+    with journal.open(shop.location) as j, running(shop.model(1), j):
+        j.wait_for_cursor("sales", j.append("till", 1, op_id=f"first-{crash_at}").position)
+        with injector.armed():
+            j.wait_for_cursor("sales", j.append("till", 1, op_id=f"second-{crash_at}").position)
+
+
+def test_kill_loses_and_repeats_no_event(processes: Processes, shop: Shop) -> None:
+    """Here the read model is already running, and its table has rows."""
+    with journal.open(shop.location) as j:
+        for crash_at in itertools.count(1):
+            child = processes.start(continue_and_crash, shop, crash_at)
+            if child.wait() != KILLED:
+                child.value()
+                break
+            [(_, checkpoint)] = shop.rows("journal_projections")
+            assert j.cursor("sales") <= checkpoint
+
+            catch_up(shop.model(1), j)
+
+            assert shop.rows() == [(1, event.position) for event in j.read()]
+    assert crash_at > 3
 
 
 def serve(shop: Shop, version: int) -> None:
