@@ -32,7 +32,7 @@ class Deployment(contextlib.ExitStack):
         self.details: list[str] = []
         self.findings: list[str] = []
         self._orders: list[str] = []
-        self._approved: set[str] = set()
+        self._paid: set[str] = set()
         self._failed_requests: list[tuple[str, str]] = []
         self._right_ledgers: list[Counter[str]] = []
 
@@ -44,15 +44,15 @@ class Deployment(contextlib.ExitStack):
         *earlier, old_source, new_source = sources
         for source in earlier:
             process = self._start(source)
-            self._trade(process, worker=process)
+            self._trade(process, consumer=process)
             self._finish(process)
             process.stop()
         old = self._start(old_source)
-        self._trade(old, worker=old)
+        self._trade(old, consumer=old)
 
         checker = self._fork(new_source)
         self.findings = checker.call(Release.check)
-        checker.stop()
+        checker.kill()
         is_reported = any(concerns(finding, subject) for finding in self.findings)
 
         if way != "rolling":
@@ -69,17 +69,15 @@ class Deployment(contextlib.ExitStack):
 
         if way == "rolling":
             old.call(Release.work)
-            new.call(Release.start_busy_worker)
-            self._trade(new, worker=old)
+            self._trade(new, consumer=old)
             old.call(Release.work)
             old.stop()
-            new.call(Release.stop_worker)
         else:
-            self._trade(new, worker=new)
+            self._trade(new, consumer=new)
         if way == "rollback":
             new.stop()
             old = self._start(old_source)
-            self._trade(old, worker=old)
+            self._trade(old, consumer=old)
             old.stop()
             new = self._start(new_source)  # Work may wait for the new code to return.
         self._finish(new)
@@ -99,27 +97,26 @@ class Deployment(contextlib.ExitStack):
         assert refusal is None, refusal
         return process
 
-    def _trade(self, server: Process, *, worker: Process) -> None:
-        """Leave one order finished, one waiting for its message, and one queued with its message."""
+    def _trade(self, server: Process, *, consumer: Process) -> None:
+        """Leave one order finished, one waiting for its payment, and one paid before any of its effects."""
         self._order(server)
-        self._approve(server, self._orders)
+        self._pay(server, self._orders)
         self._order(server)
-        worker.call(Release.work)
+        consumer.call(Release.work)
         queued = self._order(server)
-        self._approve(server, [queued])
+        self._pay(server, [queued])
 
     def _order(self, server: Process) -> str:
         stream = f"order-{len(self._orders)}"
         self._orders.append(stream)
         self._send(server, "request", stream)
-        self._send(server, "submit", stream)
         return stream
 
-    def _approve(self, server: Process, streams: list[str]) -> None:
+    def _pay(self, server: Process, streams: list[str]) -> None:
         for stream in streams:
-            if stream not in self._approved:
-                self._approved.add(stream)
-                self._send(server, "approve", stream)
+            if stream not in self._paid:
+                self._paid.add(stream)
+                self._send(server, "pay", stream)
 
     def _send(self, server: Process, endpoint: str, stream: str) -> None:
         if not server.call(Release.serve, endpoint, stream):
@@ -131,7 +128,7 @@ class Deployment(contextlib.ExitStack):
         self._failed_requests.clear()
         for endpoint, stream in retries:
             self._send(process, endpoint, stream)
-        self._approve(process, self._orders)
+        self._pay(process, self._orders)
         process.call(Release.work)
 
     def _judge(self, process: Process) -> Outcome:

@@ -1,23 +1,24 @@
 """A process that runs one release of the shop. It is forked, so it need not import the library again."""
 
 import contextlib
-import logging
 import multiprocessing
 import sqlite3
 import sys
-import threading
 import traceback
 import types
 from collections.abc import Callable
+from functools import partial
 from multiprocessing.connection import Connection
 from typing import Any
 
+from journal import Journal
 from journal.admin import Admin
 from journal.errors import JournalError
-from tests.faults.deployments import world
+from tests.support.stubs import RecordingLogger
+from tests.support.threads import wait_until
 
 HANG_SECONDS = 120
-ROUNDS_MAX = 50  # More than a job has attempts.
+READ_MODEL_STOPS = ("consumer_failed", "consumer_stuck", "read_model_superseded")
 
 
 class Process:
@@ -47,7 +48,6 @@ class Process:
 
 
 def _serve(source: str, pipe: Connection) -> None:
-    logging.disable()
     release = Release(source)
     while True:
         method, arguments = pipe.recv()
@@ -58,80 +58,73 @@ def _serve(source: str, pipe: Connection) -> None:
 
 
 class Release:
-    """The actions of a release's clients, workers and operator."""
+    """The actions of a release's clients, consumers and operator."""
+
+    _journal: Journal
 
     def __init__(self, source: str) -> None:
         self.shop = sys.modules["shop"] = types.ModuleType("shop")
         exec(source, vars(self.shop))
-        self.app = self.shop.app
-        self._worker = contextlib.ExitStack()
-        self._is_busy = threading.Event()
-        self._may_continue = threading.Event()
-
-        def occupy() -> None:
-            self._is_busy.set()
-            self._may_continue.wait()
-
-        self._occupy = self.app.handler(name="occupy")(occupy)
+        self._logger = RecordingLogger()
+        self._alarms: list[str] = []
 
     def check(self) -> list[str]:
-        return [finding.problem for finding in self.app.check()]
+        with self.shop.open_journal(readonly=True, logger=self._logger) as j:
+            return [finding.problem for finding in j.verify(deep=True)]
 
     def open(self) -> str | None:
         """Open the journal, and return the reason if the release is refused."""
         try:
-            self.app.journal.head()
+            self._journal = self.shop.open_journal(logger=self._logger)
         except TypeError as error:
             return str(error)
         return None
 
     def close(self) -> None:
-        self.app.close()
+        self._journal.close()
 
     def serve(self, endpoint: str, stream: str) -> bool:
         """Handle a client's request, and return whether it has succeeded."""
         try:
-            getattr(self.shop, endpoint)(stream)
-        except (JournalError, LookupError):
+            getattr(self.shop, endpoint)(self._journal, stream)
+        except JournalError:
             return False
         return True
 
     def work(self) -> None:
-        """Run the jobs and the read model as far as this release can, and skip the waits between retries."""
-        for _ in range(ROUNDS_MAX):
-            self._recover()
-            jobs = Admin(self.app.journal).jobs().jobs
-            retries = [job.due_at for job in jobs if job.due_at and job.due_at > world.clock()]
-            if not retries:
-                return
-            world.now.value = min(retries)
+        """Run the effects and the read model as far as this release can."""
+        self._alarms.clear()
+        for task in (self._recover, self._project):
+            try:
+                task()
+            except (JournalError, TypeError) as error:
+                self._alarms.append(str(error))
 
     def _recover(self) -> None:
-        try:
-            self.app.recover()
-        except JournalError:
-            pass  # A stopped read model or relay shows in the status.
-        except Exception as error:
-            if "was built by version" not in str(error):
-                raise
-            self.shop.sales.rebuild()  # The guide's step after the rollback of a read model.
+        settled = self._journal.recover("orders", intents=partial(self.shop.fulfil, self._journal), start="beginning")
+        if settled.stopped:
+            self._alarms.append(str(settled.stopped))
 
-    def start_busy_worker(self) -> None:
-        """Start a worker and fill its only slot, so that another process gets each job first."""
-        self._occupy.submit(id="1")
-        self._worker.enter_context(self.app.worker(handlers=[self._occupy, *self.shop.HANDLERS]))
-        self._is_busy.wait()
+    def _project(self) -> None:
+        j = self._journal
+        self._logger.lines.clear()
 
-    def stop_worker(self) -> None:
-        self._may_continue.set()
-        self._worker.close()
+        def has_ended() -> bool:
+            is_blocked = any(self._logger.named(name) for name in READ_MODEL_STOPS)
+            return is_blocked or j.cursor("sales") >= last_event
+
+        last_event = max(entry.position for entry in j.log() if entry.kind == "operation")
+        with self.shop.sales.running(j):
+            wait_until(has_ended)
+        if self._logger.named("read_model_superseded"):
+            self.shop.sales.rebuild(j)  # The guide's step after the rollback of a read model.
 
     def expected(self) -> tuple[list[str], int, int]:
         return self.shop.EXPECTED_CALLS, self.shop.EXPECTED_STATE, self.shop.EXPECTED_ROW
 
     def state(self, stream: str) -> int | None:
         try:
-            return int(self.app.journal.load(stream).state)
+            return int(self._journal.load(stream).state)
         except JournalError:
             return None
 
@@ -141,7 +134,5 @@ class Release:
 
     def alarms(self) -> list[str]:
         """Return the problems that an operator can see."""
-        admin = Admin(self.app.journal)
-        jobs = [job for job in admin.jobs().jobs if job.status in {"parked", "failed", "pending"}]
-        alarms = [f"{job.handler} {job.id} is {job.status} ({job.reason}): {job.error}" for job in jobs]
-        return alarms + [cursor.error for cursor in admin.status().cursors if cursor.error]
+        cursors = Admin(self._journal).status().cursors
+        return self._alarms + [cursor.error for cursor in cursors if cursor.error]

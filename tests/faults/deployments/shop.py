@@ -6,15 +6,19 @@ Every order is worth the same in every release, so a misread field shows as anot
 import enum
 import os
 import sqlite3
+from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
 
-from journal import App, Committed, Reducer, Transaction
-from tests.faults.deployments.world import clock, provider
+import journal
+from journal import Committed, Intent, Journal, Reducer, Transaction
+from journal.contrib import sql
+from tests.faults.deployments.world import provider
 
-EXPECTED_CALLS = ["invoice 750", "reserve", "welcome", "pack", "charge 755", "thanks"]
+EXPECTED_CALLS = ["invoice 750", "reserve", "charge 130"]
 EXPECTED_STATE = 650
 EXPECTED_ROW = 750
 
@@ -39,24 +43,6 @@ class Paid(Struct, tag="paid"):
     deposit: int
 
 
-class Method(enum.Enum):
-    CARD = "card"
-
-
-@dataclass
-class Extras:
-    wrapping: int = 0
-
-
-@dataclass
-class Order:
-    stream: str
-    price: int
-    extras: Extras
-    method: Method
-    voucher: int = 0
-
-
 class Depot(enum.Enum):
     NORTH = "north"
 
@@ -65,15 +51,6 @@ class Depot(enum.Enum):
 class Booking:
     depot: Depot
     surcharge: int = 0
-
-
-class Role(enum.Enum):
-    CLERK = "clerk"
-
-
-class Approval(Struct):
-    role: Role
-    gratuity: int = 0
 
 
 def total(placed: Placed) -> int:
@@ -87,8 +64,6 @@ def owed(state: int, event: Any) -> int:
 
 
 orders = Reducer(initial=int, apply=owed, type=int, events=Placed | Paid, snapshot_every=1)
-app = App(os.environ["SHOP_JOURNAL"], state=orders, clock=clock, concurrency=1)
-TABLES = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (stream TEXT, amount INTEGER)"]
 
 
 def sell(tx: Transaction, stream: str) -> None:
@@ -100,61 +75,42 @@ def settle(tx: Transaction, stream: str) -> None:
         tx.append(stream, Paid(100))
 
 
-@app.effect
 def reserve(stream: str) -> Booking:
     provider(stream, "reserve")
     return Booking(Depot.NORTH, surcharge=30)
 
 
-@app.effect(match=["stream"])
-def mail(stream: str, text: str) -> None:
-    provider(stream, text)
+def account(event: Committed, entry: str, amount: int) -> Intent:
+    return Intent(event.effect_key(entry), partial(provider, event.stream, f"{entry} {amount}"))
 
 
-@app.effect
-def instruct(stream: str, task: str) -> None:
-    provider(stream, task)
+def fulfil(j: Journal, event: Committed) -> Iterator[Intent]:
+    reservation = ("reserve", event.stream)
+    if isinstance(event.data, Placed):
+        yield account(event, "invoice", total(event.data))
+        yield Intent(reservation, partial(reserve, event.stream), returns=Booking)
+    elif isinstance(event.data, Paid):
+        booking = j.result(reservation, returns=Booking)
+        yield account(event, "charge", event.data.deposit + booking.surcharge)
 
 
-@app.effect
-def account(stream: str, entry: str, amount: int) -> None:
-    provider(stream, f"{entry} {amount}")
-
-
-@app.handler
-def fulfil(order: Order) -> None:
-    booking = reserve(order.stream)
-    mail(order.stream, "welcome")
-    instruct(order.stream, "pack")
-    approval = app.wait_for("approval", returns=Approval)
-    amount = order.price - order.voucher + order.extras.wrapping
-    account(order.stream, "charge", amount + booking.surcharge + approval.gratuity)
-    app.journal.execute(settle, order.stream)
-    mail(order.stream, "thanks")
-
-
-@app.reaction(Placed, name="invoice", start="beginning")
-def invoice(event: Committed[Placed]) -> None:
-    account(event.stream, "invoice", total(event.data))
-
-
-@app.read_model(lambda: sqlite3.connect("sales.db"), reset=TABLES)
-def sales(db: sqlite3.Connection, event: Committed[Any]) -> None:
+def add_sale(db: sqlite3.Connection, event: Committed) -> None:
     if not isinstance(event.data, Paid):
         row = (event.stream, total(event.data))
         db.execute("INSERT INTO sales VALUES (?, ?)", row)
 
 
-HANDLERS = [fulfil, invoice]
+TABLES = ["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (stream TEXT, amount INTEGER)"]
+sales = sql.ReadModel("sales", lambda: sqlite3.connect("sales.db"), add_sale, reset=TABLES)
 
 
-def request(stream: str) -> None:
-    app.journal.execute(sell, stream, key=stream)
+def open_journal(**options: Any) -> Journal:
+    return journal.open(os.environ["SHOP_JOURNAL"], state=orders, **options)
 
 
-def submit(stream: str) -> None:
-    fulfil.submit(Order(stream, 900, Extras(20), Method.CARD, voucher=200), id=stream)
+def request(j: Journal, stream: str) -> None:
+    j.execute(sell, stream, key=stream)
 
 
-def approve(stream: str) -> None:
-    fulfil.job(stream).deliver("approval", Approval(Role.CLERK, gratuity=5), id="click")
+def pay(j: Journal, stream: str) -> None:
+    j.execute(settle, stream, key=f"pay-{stream}")

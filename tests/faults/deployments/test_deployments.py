@@ -12,13 +12,16 @@ from tests.faults.deployments.changes import HURRIED, SAFE
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
 
+GUIDE = ROOT / "docs/guides/changing-code.md"
+HAZARDS = ROOT / "docs/reference/hazards.md"
+
 # Each of these safe ways resembles another one, which is deployed with a rollback.
-ROLLING_ON_LMDB = ["New tag for an added field", "Patched mail"]
-ROLLING_ON_POSTGRES = ["New tag for a renamed field", "Union with a new input class"]
+ROLLING_ON_LMDB = ["New tag for an added field"]
+ROLLING_ON_POSTGRES = ["New tag for a renamed field"]
 
 
-def guide_table(page: str) -> dict[str, Outcome]:
-    guide = (ROOT / page).read_text()
+def guide_table() -> dict[str, Outcome]:
+    guide = GUIDE.read_text()
     section = guide.partition("## Find your change")[2].partition("\n## ")[0]
     _header, *rows = re.findall(r"^\| ([^|]+) \| (\w+)", section, re.MULTILINE)
     return {name: Outcome[outcome.upper()] for name, outcome in rows}
@@ -35,7 +38,7 @@ def campaign(names: list[str], *arguments: str) -> dict[str, Outcome]:
 
 
 def test_changes_end_as_the_guide_states() -> None:
-    table = guide_table("docs/guides/changing-code.md") | guide_table("docs/jobs/changing-code.md")
+    table = guide_table()
     assert table
     assert table == {change.name: change.worst for change in HURRIED if change.name in table}
     assert campaign(list(table), "lmdb", "--way=rollback") == table
@@ -46,17 +49,17 @@ def test_safe_ways_survive_a_rollback() -> None:
     campaign(names, "lmdb", "--way=rollback")
 
 
-def test_old_and_new_workers_run_side_by_side_on_lmdb() -> None:
+def test_old_and_new_processes_run_side_by_side_on_lmdb() -> None:
     campaign(ROLLING_ON_LMDB, "lmdb", "--way=rolling")
 
 
-def test_old_and_new_workers_run_side_by_side_on_postgres(postgres_server: str) -> None:
+def test_old_and_new_processes_run_side_by_side_on_postgres(postgres_server: str) -> None:
     names = ["Rename an event's nested field", *ROLLING_ON_POSTGRES]
     campaign(names, "postgres", "--way=rolling", f"--server={postgres_server}")
 
 
 def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
-    text = (ROOT / "docs/reference/hazards.md").read_text()
+    text = HAZARDS.read_text() + GUIDE.read_text()
     limits = " ".join(text.split())
     for change in HURRIED:
         if change.worst is Outcome.WRONG:

@@ -1,15 +1,6 @@
-"""The clock and the provider that the processes of a deployment share."""
+"""The provider that the processes of a deployment share."""
 
-import multiprocessing
 from pathlib import Path
-
-from journal.testing import ManualClock
-
-now = multiprocessing.RawValue("q", ManualClock().now)
-
-
-def clock() -> int:
-    return int(now.value)
 
 
 def provider(stream: str, call: str) -> None:
