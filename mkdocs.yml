@@ -99,6 +99,11 @@ nav:
       - guides/import.md
       - examples/tickets.md
       - examples/billing.md
+  - Integrations:
+      - integrations/web.md
+      - integrations/django.md
+      - integrations/agents.md
+      - integrations/engines.md
   - Operate:
       - operate/deploy.md
       - operate/go-live.md

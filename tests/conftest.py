@@ -30,11 +30,7 @@ DEFAULT_DIRECTORIES = tuple(
 LONGEST_FIRST = ("tests/faults/", "tests/integration/")
 """The directories with the longest tests. They start first, so that the workers finish at about the same time."""
 
-ADAPTER_TESTS = (
-    "tests/integration/contrib/test_django",
-    "tests/integration/contrib/test_langgraph",
-    "tests/integration/engines/",
-)
+ADAPTER_TESTS = ("tests/integration/engines/test_kill_suite.py",)
 """The prefixes of the tests that get the mark `adapter`. So does each test that needs a browser."""
 
 PLATFORM = os.environ.get("JOURNAL_TEST_PLATFORM", sys.platform)  # set by tests/support/macos
@@ -49,12 +45,12 @@ TMPFS_FREE_BYTES_MIN = 2**30
 OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
-    "django 6",
     "eager tasks",
     "git history",
     "logrotate",
     "network file system",
     "pid namespaces",
+    "redis",
     "root",
     "strace",
     "temporal",

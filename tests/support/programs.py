@@ -2,20 +2,14 @@
 
 import os
 import shutil
-import sys
-from importlib import metadata
 from typing import NoReturn
 
 import pytest
 
 
-def django_6_python() -> str:
-    """Return a Python that has Django 6, psycopg and this library's dependencies."""
-    if python := os.environ.get("JOURNAL_TEST_DJANGO_PYTHON"):
-        return python
-    if int(metadata.version("django").partition(".")[0]) < 6:
-        _missing("Django 6 is not installed; set JOURNAL_TEST_DJANGO_PYTHON to a Python that has it")
-    return sys.executable
+def redis_server() -> str:
+    """Return the path of the Redis server."""
+    return shutil.which("redis-server") or _missing("Redis is missing; run `apt-get install redis-server`")
 
 
 def temporal() -> str:

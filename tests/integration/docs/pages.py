@@ -152,7 +152,7 @@ def write_earlier_files(page: pathlib.Path) -> None:
 
 
 def _write_file(block: Block) -> None:
-    pathlib.Path(block.title).parent.mkdir(exist_ok=True)
+    pathlib.Path(block.title).parent.mkdir(parents=True, exist_ok=True)
     pathlib.Path(block.title).write_text(block.text, encoding="utf-8")
 
 

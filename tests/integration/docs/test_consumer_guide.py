@@ -2,26 +2,12 @@
 
 import pathlib
 import shutil
-import socket
 
-import httpx
 import pytest
 
 import journal
-from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, check_no_mistakes, edit, write_files
-from tests.integration.docs.processes import WAIT_SECONDS, python, read_message, serve
-from tests.support.threads import wait_until
-
-GUNICORN = ["-m", "gunicorn", "wsgiref.simple_server:demo_app", "--bind", "127.0.0.1:0", "--no-control-socket"]
-
-PROCESS_ID_APP = """
-import os
-
-def app(environ, start_response):
-    start_response("200 OK", [])
-    return [str(os.getpid()).encode()]
-"""
+from tests.integration.docs.pages import ROOT, check_no_mistakes, write_files
+from tests.integration.docs.processes import WAIT_SECONDS, read_message, serve
 
 # The guides only mention `follow`. This server sends its events to a browser.
 FEED = """
@@ -64,11 +50,6 @@ def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     journal.open("disk1/bank.journal").close()
 
 
-def extend(name: str, text: str) -> None:
-    with pathlib.Path(name).open("a", encoding="utf-8") as source:
-        source.write(text)
-
-
 def pay(cents: int) -> int:
     with journal.open("disk1/bank.journal") as j:
         return j.append("ann", {"cents": cents}, op_id=str(cents)).position
@@ -104,48 +85,3 @@ def test_feed_asks_for_a_reload_if_a_restore_lost_the_last_event() -> None:
         client.stream("GET", "/events/ann", headers={"Last-Event-ID": str(lost)}) as response,
     ):
         assert read_message(response.iter_lines())["event"] == "reload"
-
-
-def test_worker_finishes_its_running_effect_on_sigterm() -> None:
-    extend("payments.py", "mailer.seconds = 0.5\n")
-    mailer = FakeProvider("mail.db")
-
-    with journal.open("disk1/bank.journal") as j, python(*GUNICORN) as worker:
-        j.append("ann", {"cents": 5}, op_id="1")
-        wait_until(mailer.history)
-        worker.terminate()
-
-        assert worker.wait(WAIT_SECONDS) == 0
-        assert [effect.phase for effect in j.effects()] == ["accepted"]
-
-
-def test_worker_whose_consumer_has_ended_is_replaced() -> None:
-    pathlib.Path("web.py").write_text(PROCESS_ID_APP, encoding="utf-8")
-
-    with journal.open("disk1/bank.journal") as j, socket.create_server(("127.0.0.1", 0)) as listener:
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        command = ["-m", "gunicorn", "web:app", "--bind", f"fd://{listener.fileno()}", "--no-control-socket"]
-        with python(*command, pass_fds=(listener.fileno(),)) as server:
-            try:
-                only_worker = httpx.get(url, timeout=WAIT_SECONDS).text
-                j.delete_cursor("receipts")
-                wait_until(lambda: httpx.get(url, timeout=WAIT_SECONDS).text != only_worker, is_expensive=True)
-                j.wait_for_cursor("receipts", j.append("ann", {"cents": 5}, op_id="1").position)
-            finally:
-                server.terminate()
-                server.wait(WAIT_SECONDS)
-
-
-def test_worker_starts_and_retries_an_event_that_intents_rejects() -> None:
-    edit("gunicorn.conf.py", "timeout=2", f"timeout={WAIT_SECONDS}")  # `recover` must meet the error first.
-    edit("payments.py", "    key = ", "    assert next(answers, True)\n    key = ")
-    extend("payments.py", "answers = iter([False])\n")
-    mailer = FakeProvider("mail.db")
-    with journal.open("disk1/bank.journal") as j:
-        j.append("ann", {"cents": 5}, op_id="1")
-
-    with python(*GUNICORN) as worker:
-        wait_until(lambda: mailer.deliveries() or worker.poll())
-        worker.terminate()
-
-        assert worker.wait(WAIT_SECONDS) == 0

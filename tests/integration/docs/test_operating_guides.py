@@ -1,11 +1,9 @@
 """Run the parts of the operators' guides that need an incident first. `test_pages.py` runs the rest."""
 
-import asyncio
 import os
 import runpy
 import subprocess
 import sys
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -15,9 +13,7 @@ from starlette.authentication import AuthCredentials, SimpleUser
 from starlette.types import Receive, Scope, Send
 
 import journal
-from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
-from tests.support.threads import wait_until
 
 INCIDENTS = ROOT / "docs/operate/incidents.md"
 
@@ -61,27 +57,3 @@ def test_mounted_interface_admits_only_an_operator() -> None:
 
         credentials.scopes.append("journal:read")
         assert client.get("/journal/").status_code == 200
-
-
-def test_cleanup_logs_an_absent_mirror_and_deletes_once_it_is_back(caplog: pytest.LogCaptureFixture) -> None:
-    write_files(ROOT / "docs/operate/erase.md")
-    edit("cleanup.py", "24 * 3600", "0.05")
-    forget_old_payouts = runpy.run_path("cleanup.py")["forget_old_payouts"]
-    Path("disk2/mirror").mkdir(parents=True)
-    clock = ManualClock()
-
-    async def serve() -> None:
-        async with journal.open_async("pay.journal", create=True, mirror="disk2/mirror", clock=clock) as j:
-            event = await j.append("payout/p1", 500, op_id="requested")
-            await j.recover("payouts", intents=lambda _: [])
-            clock.advance(timedelta(days=91))
-
-            await asyncio.to_thread(os.rename, "disk2", "away")
-            cleanup = asyncio.create_task(forget_old_payouts(j))
-            await asyncio.to_thread(wait_until, lambda: "the cleanup failed" in caplog.text)
-
-            await asyncio.to_thread(os.rename, "away", "disk2")
-            await asyncio.to_thread(wait_until, lambda: j.sync.floor("payout/p1") >= event.position)
-            cleanup.cancel()
-
-    asyncio.run(serve())

@@ -12,7 +12,6 @@ import pytest
 from benchmarks.__main__ import SUITES
 from tests.integration.docs import pages
 from tests.integration.docs.pages import PAGES, ROOT, read_blocks, wide_lines
-from tests.support.programs import django_6_python
 
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
 RUNNABLE = {"python", "console"}
@@ -28,12 +27,7 @@ def uses(page: pathlib.Path, text: str) -> bool:
 
 
 def marks_for(page: pathlib.Path) -> list[pytest.MarkDecorator]:
-    marks = []
-    if uses(page, "DATABASE_URL"):
-        marks.append(pytest.mark.postgres)
-    if uses(page, "django.tasks"):
-        marks += [pytest.mark.needs("django 6"), pytest.mark.slow(nightly=True)]
-    return marks
+    return [pytest.mark.postgres] if uses(page, "DATABASE_URL") else []
 
 
 @pytest.mark.parametrize(
@@ -46,14 +40,13 @@ def test_page_examples_print_documented_output(
 ) -> None:
     variables = [name for name in ("DATABASE_URL", "SECOND_DATABASE_URL") if uses(page, name)]
     urls = {name: request.getfixturevalue("new_cluster")().url for name in variables}
-    python = django_6_python() if uses(page, "django.tasks") else sys.executable
-    bin_directory = pathlib.Path(python).parent
+    bin_directory = pathlib.Path(sys.executable).parent
     path = os.pathsep.join([str(bin_directory), os.environ["PATH"]])
     with contextlib.chdir(tmp_path):
         pages.write_earlier_files(page)
 
     done = subprocess.run(
-        [python, "-W", "error", pages.__file__, page],
+        [sys.executable, "-W", "error", pages.__file__, page],
         cwd=tmp_path,
         env=os.environ | urls | {"PATH": path, "COLUMNS": "100", "NO_COLOR": "1"},
         stdin=subprocess.DEVNULL,

@@ -1,136 +1,229 @@
-"""The examples of docs/jobs/agents.md, with a SIGKILL right after the first mail or refund."""
+"""Run the guide to Celery, Temporal and DBOS against their real workers and servers."""
 
 import contextlib
 import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
+from importlib import import_module
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+import journal
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.listings import die_after_first_delivery, extend, listings
+from tests.integration.docs.pages import edit
 from tests.support.platforms import needs_signals
 from tests.support.postgres import free_port
-from tests.support.programs import temporal
+from tests.support.programs import redis_server, temporal
 
-pytestmark = [needs_signals, pytest.mark.parametrize("has_effect, deliveries", [(False, 2), (True, 1)])]
+pytestmark = needs_signals
 
-FATAL_PROVIDER = """
-import os, pathlib, signal
+CHARGE = ("charge", "7")
+CELERY = pytest.param("celery", marks=pytest.mark.needs("redis"))
+TEMPORAL = pytest.param("temporal", marks=pytest.mark.needs("temporal"))
 
-deliver = {provider}.deliver
-
-def deliver_and_die(key):
-    receipt = deliver(key)
-    if not os.path.exists("killed"):
-        pathlib.Path("killed").touch()
-        os.kill(os.getpid(), signal.SIGKILL)
-    return receipt
-
-{provider}.deliver = deliver_and_die
-"""
-FATAL_MAILER = FATAL_PROVIDER.format(provider="mailer")
-WITHOUT_EFFECT = "send_receipt = send_receipt.__wrapped__\n"
-CELERY_SETTINGS = """
-import pathlib
-from celery.signals import task_success
-
-celery.conf.broker_url = "filesystem://"
-celery.conf.broker_transport_options = dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], "queue")
+CELERY_WORKER = """
 celery.conf.worker_lost_wait = 1
-task_success.connect(lambda **_: pathlib.Path("done").touch(), weak=False)
+celery.conf.worker_proc_alive_timeout = 120  # A busy machine must not look like a failed fork.
 
-if __name__ == "__main__":
-    confirm.delay(7)
-    celery.worker_main(["--quiet", "worker", "--concurrency", "1"])
+def work():
+    celery.worker_main(["--quiet", "worker", "--concurrency=2", "--without-mingle", "--without-gossip"])
 """
+NOTE_ATTEMPTS = """
+def charge(order, charge=charge):
+    with open("attempts", "a") as attempts:
+        print(order, file=attempts)
+    return charge(order)
+"""
+DIE_IN_FIRST_RENDERING = """
+    import os, signal
+    if order == "order-0" and not os.path.exists("killed"):
+        open("killed", "w").close()
+        os.kill(os.getpid(), signal.SIGKILL)
+"""
+CONSUME_INVOICES = """
+import journal
+from invoices import invoices
 
-
-@pytest.fixture(autouse=True)
-def example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_effect: bool) -> None:
-    monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs" / "jobs" / "agents.md")
-    extend("mail.py", FATAL_MAILER if has_effect else FATAL_MAILER + WITHOUT_EFFECT)
-
-
-def extend(name: str, text: str) -> None:
-    Path(name).write_text(Path(name).read_text() + text)
-
-
-def count_mails() -> int:
-    return FakeProvider("mail.db").deliveries()["receipt-7"]
+with journal.open("shop.journal") as j:
+    j.consume("invoices", intents=invoices, start="beginning", concurrency=4)
+"""
 
 
 @contextlib.contextmanager
-def running(command: list[str], until: Callable[[], bool]) -> Iterator[None]:
-    """Start a process, and enter the block once a condition holds."""
-    with (
-        Path("output").open("w") as output,
-        subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True) as process,
-    ):
+def running(*command: str) -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(command, start_new_session=True) as process:
         try:
-            deadline = time.monotonic() + 120
-            while not until():
-                assert process.poll() is None, Path("output").read_text()
-                assert time.monotonic() < deadline, Path("output").read_text()
-                time.sleep(0.1)
-            yield
+            yield process
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # Celery's own shutdown can hang after it has lost a worker.
 
 
-def run_until_killed_and_again(script: str) -> None:
-    for status in (-9, 0):
-        done = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=120, check=False)
-        assert done.returncode == status, done.stderr
+def run_until(process: subprocess.Popen[bytes], condition: Callable[[], object]) -> None:
+    """Wait for a condition, and fail if the process ends without it. Only the test's own timeout applies."""
+    while not condition():
+        assert process.returncode is None
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(0.5)
 
 
-def test_pydantic_ai(has_effect: bool, deliveries: int) -> None:
-    script = Path("with_pydantic_ai.py")
-    fatal_bank = FATAL_PROVIDER.format(provider="bank")
-    source = script.read_text().replace("agent = ", f"{fatal_bank}agent = ")
-    if not has_effect:
-        source = source.replace("[refund]", "[refund.__wrapped__]")
-        source = source.replace("range(2)", "range(1)")  # Only the kill is to cause a duplicate.
-    script.write_text(source)
-
-    run_until_killed_and_again(script.name)
-
-    assert FakeProvider("bank.db").deliveries() == {"refund-0": deliveries}
+def succeeds(*command: str) -> bool:
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def test_celery(deliveries: int) -> None:
-    Path("queue").mkdir()
-    extend("with_celery.py", CELERY_SETTINGS)
-    with running([sys.executable, "with_celery.py"], until=Path("done").exists):
-        assert Path("killed").exists()
-    assert count_mails() == deliveries
+@pytest.fixture(autouse=True)
+def j(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[journal.Journal]:
+    monkeypatch.setenv("SHOP_JOURNAL", "shop.journal")
+    with listings("integrations/engines.md", tmp_path), journal.open("shop.journal") as opened:
+        yield opened
 
 
-def test_dbos(deliveries: int) -> None:
-    run_until_killed_and_again("with_dbos.py")
-    assert count_mails() == deliveries
+@pytest.fixture
+def broker(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    port = str(free_port())
+    for variable in ("CELERY_BROKER_URL", "CELERY_RESULT_BACKEND"):
+        monkeypatch.setenv(variable, f"redis://127.0.0.1:{port}")
+    with running(redis_server(), "--bind", "127.0.0.1", "--port", port, "--save", "") as server:
+        run_until(server, lambda: succeeds("redis-cli", "-p", port, "ping"))
+        yield
 
 
-@pytest.mark.slow(nightly=True)
-@pytest.mark.needs("temporal")
-def test_temporal(deliveries: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    port = free_port()
-    monkeypatch.setenv("TEMPORAL_ADDRESS", f"127.0.0.1:{port}")
-    script = Path("with_temporal.py")  # Temporal notices the kill only through this timeout.
-    script.write_text(script.read_text().replace("timedelta(seconds=60)", "timedelta(seconds=6)"))
+@pytest.fixture(scope="module")
+def temporal_address() -> Iterator[str]:
+    port = str(free_port())
+    address = f"127.0.0.1:{port}"
+    describe = [temporal(), "operator", "namespace", "describe", "--namespace", "default", "--address", address]
+    with running(temporal(), "server", "start-dev", "--headless", "--ip", "127.0.0.1", "--port", port) as server:
+        run_until(server, lambda: succeeds(*describe))
+        yield address
 
-    def is_ready() -> bool:
-        command = [temporal(), "operator", "namespace", "describe", "--namespace", "default"]
-        return "Temporal Server" in Path("output").read_text() and not subprocess.call(
-            command, stdout=subprocess.DEVNULL
-        )
 
-    with running([temporal(), "server", "start-dev", "--headless", "--port", str(port)], until=is_ready):
-        run_until_killed_and_again("with_temporal.py")
-    assert count_mails() == deliveries
+@pytest.fixture
+def command(engine: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Start the engine's server, and return the command that submits order 7 and works on it."""
+    if engine == "celery":
+        request.getfixturevalue("broker")
+        extend("with_celery.py", CELERY_WORKER)
+        return [sys.executable, "-c", "from with_celery import *; fulfil.delay('7'); work()"]
+    if engine == "temporal":
+        monkeypatch.setenv("TEMPORAL_ADDRESS", request.getfixturevalue("temporal_address"))
+        edit("with_temporal.py", "seconds=60", "seconds=6")  # Temporal notices a kill only through this timeout.
+        # The tests share the server, and must not continue each other's workflows.
+        edit("with_temporal.py", '"shop"', repr(request.node.name))
+        edit("with_temporal.py", "fulfil-", request.node.name)
+    return [sys.executable, f"with_{engine}.py", "7"]
+
+
+def deliveries(provider: str) -> dict[journal.Key, int]:
+    return FakeProvider(f"{provider}.db").deliveries()
+
+
+def make_charge_uncertain(j: journal.Journal) -> None:
+    with pytest.raises(journal.EffectUnresolvedError):
+        j.effect(CHARGE, run=Mock(side_effect=TimeoutError))
+    assert isinstance(j.effect(CHARGE, run=Mock()), journal.Uncertain)
+
+
+@pytest.mark.needs("redis")
+@pytest.mark.parametrize("engine", ["celery"])
+def test_celery_charges_once_after_a_kill(
+    command: list[str], new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    location = new_journal_location()
+    journal.open(location).close()
+    monkeypatch.setenv("SHOP_JOURNAL", location)
+    die_after_first_delivery("providers.py")
+
+    with running(*command) as worker:
+        run_until(worker, lambda: deliveries("courier"))
+
+    assert Path("killed").exists()
+    assert deliveries("bank") == {"7": 1}
+
+
+@pytest.mark.parametrize("engine", ["dbos", TEMPORAL])
+def test_workflow_charges_once_after_a_kill(command: list[str]) -> None:
+    die_after_first_delivery("providers.py")
+
+    assert subprocess.call(command) == -signal.SIGKILL
+    assert "shipped" in subprocess.check_output(command, text=True)
+
+    assert deliveries("bank") == deliveries("courier") == {"7": 1}
+
+
+@pytest.mark.parametrize("engine", [CELERY, "dbos", TEMPORAL])
+def test_uncertain_charge_is_retried_and_ships_only_once_resolved(j: journal.Journal, command: list[str]) -> None:
+    make_charge_uncertain(j)
+    extend("shop.py", NOTE_ATTEMPTS)
+    attempts = Path("attempts")
+    attempts.touch()
+
+    with running(*command) as worker:
+        run_until(worker, lambda: len(attempts.read_text().split()) >= 2 or deliveries("courier"))
+        assert deliveries("courier") == {}
+
+        [charge] = j.effects()
+        j.resolve(CHARGE, journal.Accepted("ch_1"), expected_position=charge.position, reason="the bank has it")
+        run_until(worker, lambda: deliveries("courier"))
+
+    assert deliveries("bank") == {}
+
+
+@pytest.mark.parametrize("engine", ["dbos", TEMPORAL])
+def test_workflow_without_result_ships_an_unpaid_order(j: journal.Journal, command: list[str]) -> None:
+    make_charge_uncertain(j)
+    edit("shop.py", "j.result(key)", "pass")
+
+    subprocess.check_call(command)
+
+    assert (deliveries("bank"), deliveries("courier")) == ({}, {"7": 1})
+
+
+def test_only_a_permanent_failure_counts_as_declined(j: journal.Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = import_module("shop")
+    monkeypatch.setattr(shop, "get_journal", lambda: j)
+    shop.bank.deliver = Mock(side_effect=[journal.NotPerformed("no connection"), shop.Declined])
+
+    with pytest.raises(journal.EffectUnresolvedError):
+        shop.charge("7")
+
+    assert [shop.charge("7"), shop.charge("7")] == [False, False]
+
+
+@pytest.mark.needs("redis")
+def test_consumer_sends_each_invoice_once_although_a_celery_worker_is_killed(j: journal.Journal, broker: None) -> None:
+    edit("invoices.py", "-> str:\n", f"-> str:{DIE_IN_FIRST_RENDERING}")
+    extend("invoices.py", CELERY_WORKER)
+    events = [j.append(f"order-{number}", "paid", op_id="paid") for number in range(12)]
+
+    with (
+        running(sys.executable, "-c", "import invoices; invoices.work()"),
+        running(sys.executable, "-c", CONSUME_INVOICES) as consumer,
+    ):
+        run_until(consumer, lambda: j.cursor("invoices") >= events[-1].position)
+
+    assert Path("killed").exists()
+    assert deliveries("mail") == {f"{event.stream}.pdf": 1 for event in events}
+
+
+def test_consumers_divided_by_hash_lose_events_when_their_number_changes(j: journal.Journal) -> None:
+    mailer = FakeProvider()
+
+    def share(index: int, count: int, event: journal.Committed) -> Iterator[journal.Intent]:
+        if int(event.stream) % count == index:
+            yield journal.Intent(event.effect_key("mail"), partial(mailer.deliver, event.stream), idempotent=False)
+
+    for stream in "012345":
+        j.append(stream, "paid", op_id="paid")
+    j.recover("share-0", intents=partial(share, 0, 2))  # The other consumer is behind when a third is added.
+
+    for index in range(3):
+        assert not j.recover(f"share-{index}", intents=partial(share, index, 3), start="beginning").stopped
+
+    assert set(mailer.deliveries()) == set("01245")

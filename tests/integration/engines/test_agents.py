@@ -1,0 +1,203 @@
+"""Run the guide to agents' tools with scripted models, in a plain loop and in the real LangGraph and Pydantic AI."""
+
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+from langchain_core.messages import AIMessage
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.errors import GraphBubbleUp
+
+import journal
+from journal.testing import FakeProvider
+from tests.integration.docs.listings import die_after_first_delivery, listings
+from tests.integration.docs.pages import edit
+from tests.support.platforms import needs_signals
+
+STOPPED = (journal.EffectUnresolvedError, GraphBubbleUp)
+
+LANGGRAPH_SERVICE = """
+from unittest.mock import Mock
+from langchain_core.messages import AIMessage
+from langgraph.checkpoint.sqlite import SqliteSaver
+import journal
+from with_langgraph import build_graph, chat
+
+def reply(messages):
+    if messages[-1].type == "tool":
+        return AIMessage(messages[-1].content)
+    return AIMessage("", tool_calls=[{"name": "refund", "args": {"order": 7, "cents": 500}, "id": "call-0"}])
+
+model = Mock()
+model.bind_tools().invoke = reply
+with journal.open("support.journal") as j, SqliteSaver.from_conn_string("graph.db") as saver:
+    print(chat(build_graph(j, model, saver), "chat-1", "message-1", "Refund order 7."))
+"""
+
+Policy = Callable[[list[str]], int | None]
+"""Takes the texts of a conversation, and returns the cents to refund, or `None` to repeat the last text to the user."""
+Chat = Callable[[str, str], str]
+NewChat = Callable[[journal.Journal, Policy], Chat]
+
+
+def insist(texts: list[str]) -> int | None:
+    """Ask for the refund once in each turn, until the tool has confirmed it."""
+    is_owed = "500 cents refunded." not in texts
+    return 500 if is_owed and texts[-1].startswith("Refund") else None
+
+
+def plain_chat(j: journal.Journal, policy: Policy) -> Chat:
+    def model(messages: list[dict[str, Any]]) -> dict[str, Any]:
+        if cents := policy([message["text"] for message in messages]):
+            return {"refunds": [{"order": 7, "cents": cents}]}
+        return {"text": messages[-1]["text"]}
+
+    return partial(import_module("agent").chat, j, model, "chat-1")
+
+
+def langgraph_chat(j: journal.Journal, policy: Policy) -> Chat:
+    def reply(messages: list[Any]) -> Any:
+        if cents := policy([message.content for message in messages]):
+            return AIMessage("", tool_calls=[{"name": "refund", "args": {"order": 7, "cents": cents}, "id": "call-0"}])
+        return AIMessage(messages[-1].content)
+
+    model = Mock()
+    model.bind_tools().invoke = reply
+    guide = import_module("with_langgraph")
+    return partial(guide.chat, guide.build_graph(j, model, InMemorySaver()), "chat-1")
+
+
+each_agent = pytest.mark.parametrize("new_chat", [plain_chat, langgraph_chat])
+
+
+@pytest.fixture(autouse=True)
+def j(tmp_path: Path) -> Iterator[journal.Journal]:
+    with listings("integrations/agents.md", tmp_path), journal.open(":memory:") as opened:
+        yield opened
+
+
+def count_refunds() -> int:
+    return sum(FakeProvider("bank.db").deliveries().values())
+
+
+@each_agent
+@pytest.mark.parametrize("next_message", ["message-1", "message-2"])
+@pytest.mark.parametrize("fault", [TimeoutError, journal.NotPerformed])
+def test_lost_answer_never_reaches_the_model(
+    j: journal.Journal, new_chat: NewChat, next_message: str, fault: type[Exception]
+) -> None:
+    chat = new_chat(j, insist)
+    FakeProvider("bank.db").fail_next(fault)
+
+    with pytest.raises(STOPPED):
+        chat("message-1", "Refund order 7.")
+    chat(next_message, "Refund order 7.")
+
+    assert count_refunds() == 1
+    assert j.unfinished() == []
+
+
+def test_model_that_sees_the_error_pays_again(j: journal.Journal) -> None:
+    edit("with_langgraph.py", "OutcomeUnknown(GraphBubbleUp)", "OutcomeUnknown(Exception)")
+    chat = langgraph_chat(j, insist)
+    FakeProvider("bank.db").fail_next(TimeoutError)
+
+    assert "Error" in chat("message-1", "Refund order 7.")
+    chat("message-2", "Refund it, then!")
+
+    assert count_refunds() == 2
+
+
+@each_agent
+def test_uncertain_refund_blocks_the_conversation_until_it_is_resolved(j: journal.Journal, new_chat: NewChat) -> None:
+    bank = import_module("tools").bank
+    bank.fail_next(TimeoutError)
+    bank.find = lambda _: None
+    chat = new_chat(j, insist)
+
+    for message_id in ("message-1", "message-2"):
+        with pytest.raises(STOPPED):
+            chat(message_id, "Refund order 7.")
+    [refund] = j.effects(phase="uncertain")
+    j.resolve(refund.key, journal.Accepted("re_1"), expected_position=refund.position, reason="the bank has it")
+
+    assert chat("message-1", "Refund order 7.") == "500 cents refunded."
+    assert count_refunds() == 1
+
+
+@each_agent
+@pytest.mark.parametrize(
+    "cents, answer", [(500, "500 cents refunded."), (900, "Not sent. A different amount was already refunded.")]
+)
+def test_second_refund_in_a_turn_is_not_sent(j: journal.Journal, new_chat: NewChat, cents: int, answer: str) -> None:
+    chat = new_chat(j, Mock(side_effect=[500, cents, None]))
+
+    assert chat("message-1", "Refund order 7.") == answer
+    assert count_refunds() == 1
+
+
+@each_agent
+def test_new_message_can_refund_again_but_a_repeated_one_cannot(j: journal.Journal, new_chat: NewChat) -> None:
+    chat = new_chat(j, Mock(side_effect=[500, None, 500, None]))
+
+    for message_id in ("message-1", "message-1", "message-2", "message-1"):
+        chat(message_id, "Refund one item.")
+
+    assert count_refunds() == 2
+
+
+@each_agent
+def test_retry_continues_with_the_recorded_reply(j: journal.Journal, new_chat: NewChat) -> None:
+    chat = new_chat(j, Mock(side_effect=[500, None]))
+    FakeProvider("bank.db").fail_next(TimeoutError)
+    with pytest.raises(STOPPED):
+        chat("message-1", "Refund order 7.")
+
+    assert chat("message-1", "Refund order 7.") == "500 cents refunded."
+
+
+def test_rejection_reaches_the_model(j: journal.Journal) -> None:
+    tools = import_module("tools")
+    tools.bank.deliver = Mock(side_effect=tools.Rejected)
+
+    assert plain_chat(j, insist)("message-1", "Refund order 7.") == "500 cents rejected."
+
+
+def test_malformed_reply_is_not_recorded(j: journal.Journal) -> None:
+    chat = plain_chat(j, Mock(side_effect=["five dollars", 500, None]))
+    with pytest.raises(msgspec.ValidationError):
+        chat("message-1", "Refund order 7.")
+
+    assert chat("message-1", "Refund order 7.") == "500 cents refunded."
+
+
+def test_release_with_other_keys_does_not_repeat_a_finished_turn(j: journal.Journal) -> None:
+    plain_chat(j, insist)("message-1", "Refund order 7.")
+    edit("agent.py", 'effect_key("refund"', 'effect_key("reimburse"')
+    del sys.modules["agent"]
+
+    plain_chat(j, insist)("message-2", "Thank you.")
+
+    assert count_refunds() == 1
+
+
+@needs_signals
+@pytest.mark.parametrize(
+    "arguments", [["-c", LANGGRAPH_SERVICE], ["with_pydantic_ai.py"]], ids=["langgraph", "pydantic-ai"]
+)
+def test_agent_refunds_once_after_a_kill(arguments: list[str]) -> None:
+    die_after_first_delivery("tools.py")
+    command = [sys.executable, *arguments]
+
+    assert subprocess.call(command) == -signal.SIGKILL
+    assert "cents refunded." in subprocess.check_output(command, text=True)
+
+    assert count_refunds() == 1
