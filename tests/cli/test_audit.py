@@ -7,6 +7,7 @@ import json
 import logging
 import os
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.old_logs import EVENTS
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
-from tests.support.mailer import BY, Mailer
+from tests.support.mailer import BY, JournalMailer as Mailer
 
 
 def standard_logger(path: Path) -> Any:
@@ -46,17 +47,28 @@ def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
 
 
 @pytest.mark.slow
-def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> None:
+def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    mailer = Mailer(path, logger=json_logger(log), retention=0)
-    for name in "ab":
-        mailer.run(name, f"mail:{name}")
-    mailer.app.close()
+    with closing(Mailer(path, logger=json_logger(log))) as mailer:
+        for name in "ab":
+            mailer.run(name, f"quote:{name}", f"mail:{name}")
+        mailer.j.compact("a", 1)
+        assert mailer.j.prune_effects(settled_before=mailer.clock() + 1)
 
     assert run("audit", "logs", path, log).exit_code == 0
-    assert {"pruned", "tombstones"} <= {line.get("kind") for line in run_json("log", path)}
-    for command in (["log"], ["status"], ["jobs"], ["store", "verify"]):
+    assert "pruned" in {line.get("kind") for line in run_json("log", path)}
+    for command in (["log"], ["status"], ["store", "verify"]):
         assert run(*command, path).exit_code == 0
+
+
+def test_log_of_erased_events_and_effects_matches(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    with closing(Mailer(path, logger=json_logger(log))) as mailer:
+        mailer.run("a", "mail:bob")
+        mailer.admin.erase_effect(("mail", "bob"), **BY)
+        mailer.admin.erase_stream("a", **BY)
+
+    assert audit_findings(path, log) == []
 
 
 def order_twice(tx: journal.Transaction) -> None:
@@ -220,6 +232,10 @@ def write_every_record_kind(j: journal.Journal) -> None:
     j.step("quote", lambda: 1)
     j.compact("orders", 2)
     j.reset("orders")
+    j.append("letters", 1, op_id="1")
+    letter = journal.Intent("letter", run=lambda: 1 / 0, request="bob", idempotent=False)
+    for _ in range(2):  # The second call makes the effect uncertain.
+        j.recover("letters", intents=lambda _: [letter], stream="letters", start="beginning")
 
 
 @pytest.mark.slow
@@ -227,14 +243,6 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     with journal.open(path, logger=json_logger(log)) as j:
         write_every_record_kind(j)
-    mailer = Mailer(path, logger=json_logger(log))
-    mailer.run("a")
-    mailer.submit("d").cancel()
-    mailer.admin.erase("fulfil", "a", **BY)
-    mailer.run("b", "wait:approval", "wait:reply").deliver("approval")
-    mailer.run("c", "letter:bob", failure=TimeoutError)
-    mailer.recover(60)
-    mailer.app.close()
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     failed_reconcile = {"event": "effect_unresolved", "reason": "reconcile-failed"}
     record_lines = {
@@ -242,13 +250,13 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
         for index, line in enumerate(lines)
         if line["event"] in EVENTS.values() and not failed_reconcile.items() <= line.items()
     }
-    not_written = {"effect_reported_late", "tombstones_recorded", "tags_changed"}
+    not_written = {"effect_reported_late", "tombstones_recorded", "stream_made_private", "tags_changed"}
     assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
     assert run("audit", "logs", path, log).exit_code == 0
 
     undetected = []
     for index, line in record_lines.items():
-        not_recorded = {"event", "level", "journal_id", "elapsed_ms", "effect_job", "effect_family", "content_digest"}
+        not_recorded = {"event", "level", "journal_id", "elapsed_ms", "content_digest"}
         for name in line.keys() - not_recorded:
             changed = line | {name: line[name] + (1 if isinstance(line[name], int) else "?")}
             log.write_text(
@@ -265,10 +273,6 @@ def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     with journal.open(path, logger=json_logger(log)) as j:
         write_every_record_kind(j)
-    mailer = Mailer(path, logger=json_logger(log))
-    mailer.run("b", "mail:bob", "wait:approval").deliver("approval")
-    mailer.recover(60)
-    mailer.app.close()
     lines = [line for line in log.read_text().splitlines(keepends=True) if '"kind"' in line]
 
     for removed in lines[1:-1]:

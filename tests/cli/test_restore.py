@@ -21,10 +21,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App
+from journal import Journal
 from journal.admin import Admin
 from tests.support.cli import json_logger, run, run_json
-from tests.support.restores import Placed, Shop
 from tests.support.threads import wait_until
 
 CONFIRM = ("store", "confirm-restored", "copy", "--reason", "disk failure")
@@ -33,21 +32,20 @@ SIGNED: dict[str, Any] = {"actor": "ann", "reason": "asked"}
 
 
 @pytest.fixture(params=["text", "json"])
-def app(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[App]:
+def live(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Journal]:
     monkeypatch.chdir(tmp_path)
     logger = logging.Logger("old", logging.INFO)  # noqa: LOG001 - no other test may share it
     with contextlib.closing(logging.FileHandler(LOG)) as handler:
         logger.addHandler(handler)
-        app = App("live", grace=0, logger=logger if request.param == "text" else json_logger(LOG))
-        yield app
-        app.close()
+        with journal.open("live", grace=0, logger=logger if request.param == "text" else json_logger(LOG)) as j:
+            yield j
 
 
 @pytest.fixture
-def intent(app: App) -> str:
+def intent(live: Journal) -> str:
     """Lose the effect `mail-17`, and return the line of its intent."""
-    app.journal.backup("copy")
-    app.journal.effect("mail-17", run=lambda: "sent")
+    live.backup("copy")
+    live.effect("mail-17", run=lambda: "sent")
     return next(line for line in LOG.read_text().splitlines(keepends=True) if "effect_intended" in line)
 
 
@@ -71,40 +69,16 @@ def losses(*names: str) -> list[tuple[Any, ...]]:
     return [(item["lost"], *(item[name] for name in names if name in item)) for item in items]
 
 
-def test_dry_run_lists_lost_jobs_messages_and_cancellations(app: App) -> None:
-    @app.effect
-    def undo() -> None: ...
-
-    @app.handler(cleanup=[undo])
-    def work(_: str) -> None:
-        app.wait_for("payment")
-
-    started = work.submit("", id="started")
-    app.recover()
-    pending = work.submit("", id="pending")
-    app.journal.backup("copy")
-    pending.cancel("withdrawn")
-    started.cancel("withdrawn")
-    work.submit("", id="new").deliver("payment", 5)
-
-    assert losses("op_id", "wait") == [
-        ("cancellation", "pending"),
-        ("cancellation", "started"),
-        ("job", "new"),
-        ("message", "payment"),
-    ]
-
-
-def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app: App) -> None:
-    j, admin = app.journal, Admin(app.journal)
-    j.append("ann", 1, op_id="1")
+def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(live: Journal) -> None:
+    admin = Admin(live)
+    live.append("ann", 1, op_id="1")
     admin.erase_stream("ann", **SIGNED)
-    j.append("bob", 1, op_id="2")
-    j.step("quote", lambda: 1)
-    j.backup("copy")
+    live.append("bob", 1, op_id="2")
+    live.step("quote", lambda: 1)
+    live.backup("copy")
     admin.erase_effect("quote", **SIGNED)
     admin.erase_stream("bob", **SIGNED)
-    j.execute(open_account, key="open-eve")
+    live.execute(open_account, key="open-eve")
     with journal.open("copy", logger=json_logger(LOG)) as restored:
         restored.append("joe", 1, op_id="3")
 
@@ -116,15 +90,15 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(app:
     ]
 
 
-def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(app: App) -> None:
+def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Journal) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("pay"), str, idempotent="forever")]
 
-    app.journal.recover("wages", intents=intents, start="end")
-    app.journal.append("opened", 1, op_id="0")
-    app.journal.backup("copy")
-    app.journal.append_all("wages", [("1", "bob"), ("2", "cy")])
-    app.journal.recover("wages", intents=intents)
+    live.recover("wages", intents=intents, start="end")
+    live.append("opened", 1, op_id="0")
+    live.backup("copy")
+    live.append_all("wages", [("1", "bob"), ("2", "cy")])
+    live.recover("wages", intents=intents)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
         restored.append_all("wages", [("1", "ann"), ("2", "cy")])
     assert losses("op_id", "changed") == [("event", "1", True), ("event", "2")]
@@ -140,29 +114,31 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(app: App)
         assert restored.recover("wages", intents=intents).stopped is None
 
 
-def test_dry_run_lists_a_lost_correction_of_a_result(app: App) -> None:
+def test_dry_run_lists_a_lost_correction_of_a_result(live: Journal) -> None:
     def time_out() -> None:
         raise TimeoutError
 
-    j, admin = app.journal, Admin(app.journal)
-    j.append("orders", 1, op_id="1")
-    j.recover("machines", intents=lambda _: [journal.Intent("create", time_out, idempotent=False)], start="beginning")
+    admin = Admin(live)
+    live.append("orders", 1, op_id="1")
+    live.recover(
+        "machines", intents=lambda _: [journal.Intent("create", time_out, idempotent=False)], start="beginning"
+    )
     admin.resolve("create", journal.Accepted("vm-28"), **SIGNED)
-    j.backup("copy")
-    admin.resolve("create", journal.Accepted("vm-82"), expected_position=j.head(), **SIGNED)
+    live.backup("copy")
+    admin.resolve("create", journal.Accepted("vm-82"), expected_position=live.head(), **SIGNED)
 
     assert losses("key") == [("answer", "create")]
 
 
-def test_dry_run_lists_a_pause_until_it_is_repeated(app: App) -> None:
-    j, admin = app.journal, Admin(app.journal)
+def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
+    admin = Admin(live)
     for name in ("kept", "resumed", "lost", "repeated"):
-        j.recover(name, intents=lambda _: [], start="end")
+        live.recover(name, intents=lambda _: [], start="end")
     admin.pause("consumer", "kept", **SIGNED)
     admin.pause("consumer", "resumed", **SIGNED)
     admin.resume("consumer", "resumed", **SIGNED)
-    j.append("ann", 1, op_id="1")
-    j.backup("copy")
+    live.append("ann", 1, op_id="1")
+    live.backup("copy")
     admin.pause("consumer", "lost", **SIGNED)
     admin.pause("consumer", "repeated", **SIGNED)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
@@ -171,78 +147,30 @@ def test_dry_run_lists_a_pause_until_it_is_repeated(app: App) -> None:
     assert losses("consumer") == [("pause", "lost")]
 
 
-def test_dry_run_lists_the_work_of_jobs_first_and_marks_repeated_requests(app: App) -> None:
-    def book(tx: journal.Transaction) -> None:
-        tx.append("books", 1)
-        tx.append("books", 2)
+def test_dry_run_marks_repeated_requests(live: Journal) -> None:
+    live.backup("copy")
+    live.append("orders", 1, op_id="first")
+    live.execute(open_account, key="open-eve")
+    live.append("orders", 2, op_id="last")
+    assert losses("repeated") == [("event", False), ("event", False), ("command", False), ("event", False)]
 
-    @app.handler
-    def child(_: str) -> None: ...
+    with journal.open("copy", logger=json_logger(LOG)) as restored:
+        restored.append("orders", 1, op_id="first")
+        restored.execute(open_account, key="open-eve")
 
-    @app.handler
-    def work(_: str) -> None:
-        app.journal.execute(book)
-        child.submit("", id="child")
-
-    app.recover()
-    app.journal.backup("copy")
-    work.submit("", id="first")
-    app.recover()
-    app.journal.execute(open_account, key="open-eve")
-    work.submit("", id="last")
-    own_work = [("event", True, None), ("event", True, None), ("job", True, None)]
-    requests = [(kind, False, False) for kind in ("job", "event", "command", "job")]
-    assert losses("by_job", "repeated") == own_work + requests
-
-    with app.override("copy"):
-        work.submit("", id="first")
-        app.journal.execute(open_account, key="open-eve")
-
-    assert losses("repeated")[3:] == [("job", True), ("event", True), ("command", True), ("job", False)]
-    above, below = run(*CONFIRM, "--dry-run", "--logs", LOG).stdout.split("Lost requests to repeat")
-    assert "Do not repeat it yourself" in above
-    assert below.count("(repeated)") == 3
+    assert losses("repeated") == [("event", True), ("event", True), ("command", True), ("event", False)]
+    _, listed = run(*CONFIRM, "--dry-run", "--logs", LOG).stdout.split("Lost requests to repeat")
+    assert "Repeating a command also repeats its events" in listed
+    assert listed.count("(repeated)") == 3
 
 
-def test_request_whose_id_extends_that_of_a_jobs_event_is_listed_for_repeating(app: App) -> None:
-    @app.handler
-    def work(_: str) -> None:
-        app.journal.execute(open_account)
-
-    app.recover()
-    app.journal.backup("copy")
-    work.submit("", id="first")
-    app.recover()
-    [event] = app.journal.read()
-    app.journal.append("mails", "opened", op_id=f"{event.op_id}#notify")
-
-    assert losses("by_job") == [("event", True), ("job", False), ("event", False)]
-
-
-def test_dry_run_lists_reactions_and_ticks_as_the_work_of_jobs(tmp_path: Path) -> None:
-    with contextlib.ExitStack() as stack:
-        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
-        shop.app.reaction(Placed, name="thank")(lambda event: None)
-        shop.app.schedule(3_600, name="sweep")(lambda tick: None)
-        shop.app.recover()
-        shop.back_up()
-        shop.j.append("orders", Placed(), op_id="lost")
-        shop.clock.advance(3_600)
-        shop.app.recover()
-        shop.restore()
-
-    *items, _ = run_json("store", "confirm-restored", shop.location, "--dry-run", "--logs", *shop.logs)
-
-    assert [(item["lost"], item["by_job"]) for item in items] == [("job", True), ("job", True), ("event", False)]
-
-
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("start", [["copy", "--logs"], ["copy"], ["--logs"], []])
 @pytest.mark.usefixtures("intent")
-def test_list_of_log_files_is_read(app: App, start: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_list_of_log_files_is_read(live: Journal, start: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JOURNAL_URL", "copy")
     monkeypatch.setenv("JOURNAL_LOG", "operator.log")
-    app.close()
+    live.close()
     with journal.open("live", logger=json_logger(Path("other.log"))) as j:
         j.effect("mail-18", run=lambda: "sent")
 
@@ -259,32 +187,31 @@ def test_list_of_files_after_log_instead_of_logs_confirms_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_dry_run_lists_only_the_skips_that_were_lost(app: App) -> None:
-    j = app.journal
-    j.append_all("orders", [("1", 1), ("2", 2)])
+def test_dry_run_lists_only_the_skips_that_were_lost(live: Journal) -> None:
+    live.append_all("orders", [("1", 1), ("2", 2)])
 
     def derive(_: object) -> list[journal.Intent]:
         raise OSError
 
     def skip_when_stuck(position: int) -> None:
-        wait_until(lambda: any(cursor.error for cursor in Admin(j).status().cursors))
-        Admin(j).skip_event("mailer", position, **SIGNED)
+        wait_until(lambda: any(cursor.error for cursor in Admin(live).status().cursors))
+        Admin(live).skip_event("mailer", position, **SIGNED)
 
-    with ThreadPoolExecutor() as pool, contextlib.closing(app):
-        pool.submit(j.consume, "mailer", intents=derive, start="beginning")
+    with ThreadPoolExecutor() as pool, contextlib.closing(live):
+        pool.submit(live.consume, "mailer", intents=derive, start="beginning")
         skip_when_stuck(1)
-        j.backup("copy")
+        live.backup("copy")
         skip_when_stuck(2)
-        Admin(j).dismiss_event("mailer", 1, **SIGNED)
+        Admin(live).dismiss_event("mailer", 1, **SIGNED)
 
     lost = sorted(losses("consumer", "action", "op_id"))
     assert lost == [("skip", "mailer", "dismiss", "1"), ("skip", "mailer", "skip", "2")]
 
 
-def test_dry_run_lists_the_positions_that_the_logs_lack(app: App) -> None:
-    app.journal.backup("copy")
+def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:
+    live.backup("copy")
     for number in range(6):
-        app.journal.step(str(number), lambda: 1)
+        live.step(str(number), lambda: 1)
     _creation, *lines = LOG.read_text().splitlines(keepends=True)
     LOG.write_text(lines[5] + lines[1] + lines[4])
 
@@ -311,10 +238,10 @@ def test_confirmation_without_logs_needs_the_option_and_states_the_risk() -> Non
     assert "no logs were given" not in run(*CONFIRM, "--trust-lookups").output
 
 
-def test_added_file_is_not_taken_for_all_the_logs(app: App) -> None:
-    app.journal.backup("copy")
+def test_added_file_is_not_taken_for_all_the_logs(live: Journal) -> None:
+    live.backup("copy")
     for number in range(3):
-        app.journal.step(str(number), lambda: 1)
+        live.step(str(number), lambda: 1)
     *earlier, last = LOG.read_text().splitlines(keepends=True)
     LOG.write_text("".join(earlier))
     Path("last.log").write_text(last)
@@ -327,9 +254,9 @@ def test_added_file_is_not_taken_for_all_the_logs(app: App) -> None:
     assert run(*CONFIRM, "--logs", LOG, "last.log").stderr == ""
 
 
-def test_logs_that_end_before_the_backup_cause_a_warning(app: App, caplog: pytest.LogCaptureFixture) -> None:
-    app.journal.append_all("orders", [("1", 1), ("2", 2)])
-    app.journal.backup("copy")
+def test_logs_that_end_before_the_backup_cause_a_warning(live: Journal, caplog: pytest.LogCaptureFixture) -> None:
+    live.append_all("orders", [("1", 1), ("2", 2)])
+    live.backup("copy")
     LOG.write_text(next(line for line in LOG.read_text().splitlines(keepends=True) if "operation_committed" in line))
 
     assert losses("first", "last") == [("lines", 2, 2)]
@@ -347,12 +274,10 @@ def test_dry_run_has_totals_and_ignores_the_jump_of_an_earlier_restore() -> None
     assert "1 effect, 1 event. Warnings about the logs: 0." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
 
 
-def test_status_lists_the_effects_that_were_not_redone(app: App) -> None:
-    app.journal.backup("copy")
+def test_status_lists_the_effects_that_were_not_redone(live: Journal) -> None:
+    live.backup("copy")
     keys = {
-        f'["charge",{order}]': app.journal.run_effect(
-            ("charge", order), lambda: journal.current_attempt().idempotency_key
-        )
+        f'["charge",{order}]': live.run_effect(("charge", order), lambda: journal.current_attempt().idempotency_key)
         for order in range(12)
     }
     with journal.open("copy", grace=0) as j:
@@ -368,17 +293,17 @@ def test_status_lists_the_effects_that_were_not_redone(app: App) -> None:
     assert all(f"{idempotency_key}  {key}" in full for key, idempotency_key in keys.items())
 
 
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_imported_time_is_not_taken_for_the_time_of_the_backup(app: App, is_erased: bool) -> None:
+def test_imported_time_is_not_taken_for_the_time_of_the_backup(live: Journal, is_erased: bool) -> None:
     def intents(_: object) -> list[journal.Intent]:
         return [journal.Intent("k", lambda: "sent", idempotent=3600)]
 
     at = datetime.now(UTC) if is_erased else datetime(2020, 1, 1, tzinfo=UTC)
-    app.journal.append("a", 1, op_id="1")
-    app.journal.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
-    app.journal.backup("copy")
-    app.journal.recover(intents=intents)
+    live.append("a", 1, op_id="1")
+    live.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
+    live.backup("copy")
+    live.recover(intents=intents)
 
     with journal.open("copy", grace=0) as j:
         if is_erased:  # The time of the import is then unknown, so the window counts as closed.
@@ -407,15 +332,15 @@ def test_cut_last_line_causes_only_a_warning(intent: str) -> None:
     ],
     ids=["cut-gzip", "binary", "other-journal", "cut-key", "no-key", "no-position"],
 )
-def test_bad_file_confirms_nothing(app: App, intent: str, damage: Callable[..., bytes], message: str) -> None:
-    Path("bad.log").write_bytes(damage(intent.encode(), app.journal.journal_id.encode()))
+def test_bad_file_confirms_nothing(live: Journal, intent: str, damage: Callable[..., bytes], message: str) -> None:
+    Path("bad.log").write_bytes(damage(intent.encode(), live.journal_id.encode()))
 
     result = run(*CONFIRM, "--logs", LOG, "--logs", "bad.log")
 
     assert (result.exit_code, message in result.stderr, is_confirmed()) == (2, True, False)
 
 
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize(
     "cut",
     [
@@ -424,16 +349,16 @@ def test_bad_file_confirms_nothing(app: App, intent: str, damage: Callable[..., 
         "a line of the applic",
     ],
 )
-def test_cut_line_that_hides_the_next_one_confirms_nothing(app: App, intent: str, cut: str) -> None:
-    LOG.write_text(intent + cut.format(id=app.journal.journal_id) + intent)
+def test_cut_line_that_hides_the_next_one_confirms_nothing(live: Journal, intent: str, cut: str) -> None:
+    LOG.write_text(intent + cut.format(id=live.journal_id) + intent)
 
     assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
 
 
-@pytest.mark.parametrize("app", ["text"], indirect=True)
-def test_line_that_is_cut_before_the_escaping_of_its_key_confirms_nothing(app: App) -> None:
-    app.journal.backup("copy")
-    app.journal.effect("mail\n17", run=lambda: "sent")
+@pytest.mark.parametrize("live", ["text"], indirect=True)
+def test_line_that_is_cut_before_the_escaping_of_its_key_confirms_nothing(live: Journal) -> None:
+    live.backup("copy")
+    live.effect("mail\n17", run=lambda: "sent")
     LOG.write_text(LOG.read_text().rpartition(" key_escaping")[0] + "\n")
 
     assert (run(*CONFIRM, "--logs", LOG).exit_code, is_confirmed()) == (2, False)
@@ -443,7 +368,7 @@ LINE_BYTES_MAX = 16 * 2**20
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("open_file", [open, gzip.open], ids=["plain", "gzip"])
 def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, open_file: Callable[..., Any]) -> None:
     with open_file(LOG, "wb") as file:
@@ -478,18 +403,18 @@ HOSTILE_TEXTS: dict[str, Callable[[], str]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("text", HOSTILE_TEXTS)
-def test_hostile_line_is_read_in_linear_time(app: App, intent: str, text: str) -> None:
+def test_hostile_line_is_read_in_linear_time(live: Journal, intent: str, text: str) -> None:
     """With quadratic work, each of these lines takes longer than the timeout of a test."""
-    LOG.write_text(f"{intent}{app.journal.journal_id} position journal_id, {HOSTILE_TEXTS[text]()}\n")
+    LOG.write_text(f"{intent}{live.journal_id} position journal_id, {HOSTILE_TEXTS[text]()}\n")
 
     result = run(*CONFIRM, "--logs", LOG)
 
     assert (result.exit_code, "line 2 of old.log" in result.stderr, is_confirmed()) == (2, True, False)
 
 
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("wrappers, is_read", [(10, True), (200, False)])
 def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str, wrappers: int, is_read: bool) -> None:
     line: dict[str, Any] = {"message": intent, "padding": " " * 100_000}
@@ -502,11 +427,11 @@ def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str,
     assert is_confirmed() == is_read
 
 
-def test_forged_failure_does_not_make_an_effect_run(app: App) -> None:
-    app.journal.backup("copy")
-    app.journal.effect("mail-17", run=lambda: "sent")
+def test_forged_failure_does_not_make_an_effect_run(live: Journal) -> None:
+    live.backup("copy")
+    live.effect("mail-17", run=lambda: "sent")
     forged = {"position": 3, "key": "mail-17", "attempt": 1, "reason": "not-performed", "kind": "durability/effect"}
-    json_logger(LOG).warning("effect_failed", journal_id=app.journal.journal_id, **forged)
+    json_logger(LOG).warning("effect_failed", journal_id=live.journal_id, **forged)
     run_json(*CONFIRM, "--logs", LOG)
 
     assert isinstance(call("mail-17"), journal.Uncertain)
@@ -555,8 +480,8 @@ def test_forged_line_does_not_make_an_effect_count_as_done(intent: str) -> None:
     assert isinstance(call("forged"), journal.Uncertain)
 
 
-def test_line_quoted_in_an_id_names_no_effect(app: App, intent: str) -> None:
-    app.journal.append("orders", 1, op_id="\n" + intent.replace("mail-17", "forged"))
+def test_line_quoted_in_an_id_names_no_effect(live: Journal, intent: str) -> None:
+    live.append("orders", 1, op_id="\n" + intent.replace("mail-17", "forged"))
     run_json(*CONFIRM, "--logs", LOG)
 
     assert isinstance(call("forged"), journal.Accepted)
@@ -579,7 +504,7 @@ def test_later_calls_add_logs_and_change_the_window() -> None:
 
 @pytest.mark.slow
 @pytest.mark.not_on("win32", reason="needs a named pipe")
-@pytest.mark.parametrize("app", ["text"], indirect=True)
+@pytest.mark.parametrize("live", ["text"], indirect=True)
 def test_killed_confirmation_confirms_nothing_and_can_be_repeated(intent: str) -> None:
     os.mkfifo("pipe")
     command = [sys.executable, "-m", "journal", *CONFIRM, "--logs", "pipe"]
@@ -597,7 +522,7 @@ def test_killed_confirmation_confirms_nothing_and_can_be_repeated(intent: str) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("app", ["json"], indirect=True)
+@pytest.mark.parametrize("live", ["json"], indirect=True)
 @pytest.mark.parametrize("options", [[], ["--dry-run"]], ids=["confirm", "dry-run"])
 def test_memory_does_not_grow_with_the_logs(intent: str, options: list[str]) -> None:
     def peak_bytes(count: int) -> int:
@@ -618,9 +543,9 @@ def test_memory_does_not_grow_with_the_logs(intent: str, options: list[str]) -> 
 @pytest.mark.slow
 @pytest.mark.postgres
 @pytest.mark.usefixtures("intent")
-@pytest.mark.parametrize("app", ["text"], indirect=True)
-def test_logs_are_listed_and_applied_on_postgres(app: App, postgres_url: str) -> None:
-    app.journal.append("orders", 1, op_id="7")
+@pytest.mark.parametrize("live", ["text"], indirect=True)
+def test_logs_are_listed_and_applied_on_postgres(live: Journal, postgres_url: str) -> None:
+    live.append("orders", 1, op_id="7")
     journal.restore("copy", postgres_url)
     command = ("store", "confirm-restored", postgres_url, "--logs", LOG)
 

@@ -2,20 +2,17 @@
 
 import shlex
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 
 import journal
-from journal import App
+from journal import Committed, Intent, Journal
 from journal.admin import Admin
 from tests.support.cli import json_logger, run
-from tests.support.restored_payouts import JOB_WORDS, RestoredPayouts
+from tests.support.restored_payouts import RestoredPayouts
 
 pytestmark = pytest.mark.slow
-
-ORDERS = [("x", "x"), ("b", "b"), ("c", "c")]
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
@@ -24,19 +21,12 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.fixture
-def app(tmp_path: Path, copy: str) -> Iterator[App]:
-    with journal.open(tmp_path / "live") as j:
+def live(tmp_path: Path, copy: str) -> Iterator[Journal]:
+    """Provide a journal whose empty backup has been restored to `copy`."""
+    with journal.open(tmp_path / "live", logger=json_logger(tmp_path / "old.log")) as j:
         j.backup(tmp_path / "backup")
-    journal.restore(tmp_path / "backup", copy)
-    with closing(App(tmp_path / "live", grace=0, logger=json_logger(tmp_path / "old.log"))) as app:
-        yield app
-
-
-@contextmanager
-def confirmed(app: App, copy: str, *logs: Path) -> Iterator[None]:
-    with app.override(copy):
-        app.journal.confirm_restored(logs=logs, without_logs=not logs)
-        yield
+        journal.restore(tmp_path / "backup", copy)
+        yield j
 
 
 def run_printed(copy: str, option: str) -> str:
@@ -49,48 +39,43 @@ def run_printed(copy: str, option: str) -> str:
     return result.stdout
 
 
-def test_each_job_continues_with_its_own_found_result(app: App, copy: str) -> None:
-    @app.effect
-    def mail(order: str) -> str:
-        return "sent again"
+@pytest.mark.usefixtures("live")
+def test_each_event_continues_with_its_own_found_result(copy: str) -> None:
+    def mails(event: Committed) -> list[Intent]:
+        return [Intent(("mail", event.op_id), run=lambda: "sent again", reconcile=lambda: f"mail-{event.op_id}")]
 
-    mail.reconcile(lambda order: f"mail-{order}")
-
-    @app.handler
-    def notify(order: str) -> str:
-        return mail(order)
-
-    with confirmed(app, copy):
-        notify.submit_all(ORDERS)
-        app.recover()
-    assert run("resolve", copy, "x", "--as-found", "--reason", "checked").exit_code == 0
+    with journal.open(copy) as j:
+        j.confirm_restored(without_logs=True)
+        j.append_all("orders", [(order, {}) for order in "xbc"])
+        j.recover("mails", intents=mails, start="beginning", on_uncertain="continue")
+    assert run("resolve", copy, '["mail","x"]', "--as-found", "--reason", "checked").exit_code == 0
     assert 'found "mail-b"' in run_printed(copy, "--dry-run")
     assert "resolved 2 effects" in run_printed(copy, "--as-found")
-    with app.override(copy):
-        app.recover()
-        assert [notify.job(order).result(timeout=0) for order in "xbc"] == ["mail-x", "mail-b", "mail-c"]
+    with journal.open(copy) as j:
+        assert [j.result(("mail", order)) for order in "xbc"] == ["mail-x", "mail-b", "mail-c"]
 
 
 def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
-    app: App, copy: str, tmp_path: Path
+    live: Journal, copy: str, tmp_path: Path
 ) -> None:
     sent = []
 
-    def send_all() -> None:
+    def send_all(j: Journal) -> None:
         for key in "xbc":
-            app.journal.effect(key, run=lambda: sent.append("mail"))
+            j.effect(key, run=lambda: sent.append("mail"))
 
-    send_all()
-    with app.override(copy):
-        app.journal.confirm_restored(logs=[tmp_path / "old.log"])
+    send_all(live)
+    with journal.open(copy) as j:
+        j.confirm_restored(logs=[tmp_path / "old.log"])
     assert "have not been redone: 3." in run("status", copy).stdout
-    with app.override(copy):
-        send_all()
+    with journal.open(copy) as j:
+        send_all(j)
     assert "redone" not in run("status", copy).stdout
+    assert "--pass-logged" not in run("status", copy).stdout  # No consumer is waiting for them.
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
     assert "resolved 3 effects" in run_printed(copy, "--accepted")
-    with app.override(copy):
-        send_all()
+    with journal.open(copy) as j:
+        send_all(j)
     assert (len(sent), run("status", copy).exit_code) == (3, 0)
 
 
@@ -110,57 +95,39 @@ def test_twelve_payouts_are_settled_with_two_printed_commands(copy: str, tmp_pat
     assert len(payouts.sent) == 36
 
 
-def test_commands_do_not_mention_jobs_if_the_journal_has_none(tmp_path: Path) -> None:
+def test_logged_success_can_be_resolved_as_not_performed(tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     payouts = RestoredPayouts(tmp_path, copy)
-    output = run("status", copy).output
-    output += run("store", "confirm-restored", copy, "--logs", payouts.log, "--reason", "restored").output
+    with journal.open(copy) as j:
+        j.confirm_restored(logs=[payouts.log])
+        payouts.recover(j)
+    answer = ["--not-performed", "undone", "--reason", "checked"]
+
+    assert "payout-0" in run("resolve", copy, "--dry-run").stdout
+    for unknown in ("unknown", '["unknown",1]'):
+        assert run("show", copy, unknown).exit_code != 0
+        assert run("resolve", copy, unknown, *answer).exit_code != 0
+    assert "was recorded as not performed" in run("resolve", copy, '["transfer","payout-0"]', *answer).stdout
+
     with journal.open(copy) as j:
         payouts.recover(j)
-
-    output += run("status", copy).output
-    output += run("show", copy, "unknown").output
-    output += run("resolve", copy, "--dry-run").output
-    for target in ("unknown", '["unknown",1]', '["transfer","payout-0"]'):
-        output += run("resolve", copy, target, "--not-performed", "undone", "--reason", "checked").output
-
-    assert JOB_WORDS.findall(output) == []
-    assert "was recorded as not performed" in output
-    assert "journal retry --consumer" in run("retry", copy, "payout-0", "--reason", "fixed").stderr
-    assert "journal retry --consumer" in run("retry", copy, "--all", "--reason", "fixed").stderr
+    assert payouts.sent[36:] == [("transfer", "payout-0")]
 
 
-def test_pass_logged_is_not_offered_for_the_effect_of_a_job(app: App, copy: str, tmp_path: Path) -> None:
-    @app.effect
-    def mail(order: str) -> str:
-        return "sent"
-
-    @app.handler
-    def notify(order: str) -> str:
-        return mail(order)
-
-    notify.submit_all(ORDERS)
-    app.recover()
-    with confirmed(app, copy, tmp_path / "old.log"):
-        notify.submit_all(ORDERS)
-        app.recover()
-
-    output = run("status", copy).stdout
-    assert "the effect succeeded" in output
-    assert "--pass-logged" not in output
-
-
-def test_erased_result_cannot_be_accepted(app: App, copy: str) -> None:
-    with confirmed(app, copy):
-        app.journal.effect("x", run=lambda: "sent", reconcile=lambda: "found")
-        Admin(app.journal).erase_effect("x", actor="ann", reason="request")
+@pytest.mark.usefixtures("live")
+def test_erased_result_cannot_be_accepted(copy: str) -> None:
+    with journal.open(copy) as j:
+        j.confirm_restored(without_logs=True)
+        j.effect("x", run=lambda: "sent", reconcile=lambda: "found")
+        Admin(j).erase_effect("x", actor="ann", reason="request")
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
 
 
-def test_status_shows_the_window_until_it_ends(app: App, copy: str) -> None:
-    with app.override(copy):
-        app.journal.confirm_restored(without_logs=True)
+@pytest.mark.usefixtures("live")
+def test_status_shows_the_window_until_it_ends(copy: str) -> None:
+    with journal.open(copy) as j:
+        j.confirm_restored(without_logs=True)
     assert "new effects look up first" in run("status", copy).stdout
-    with app.override(copy):
-        app.journal.confirm_restored(without_logs=True, look_up_for=0)
+    with journal.open(copy) as j:
+        j.confirm_restored(without_logs=True, look_up_for=0)
     assert "look up first" not in run("status", copy).stdout

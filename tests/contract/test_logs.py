@@ -458,3 +458,17 @@ def test_first_write_warns_if_structlog_is_configured_but_not_passed(
     (message,) = caplog.messages
     assert message.startswith("logs_dropped")
     assert "logger=structlog.get_logger()" in message
+
+
+@pytest.mark.usefixtures("default_structlog")
+@pytest.mark.parametrize("setup", ["bypassed", "no structlog", "own logger", "info enabled", "in memory"])
+def test_only_bypassed_structlog_gets_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture, setup: str) -> None:
+    if setup != "no structlog":
+        structlog.configure()
+    if setup == "info enabled":
+        caplog.set_level(logging.INFO)
+    logger = logging.getLogger("shop") if setup == "own logger" else None
+    with journal.open(":memory:" if setup == "in memory" else tmp_path, logger=logger) as j:
+        j.append("orders", 1, op_id="1")
+
+    assert ("logs_dropped" in caplog.text) == (setup == "bypassed")

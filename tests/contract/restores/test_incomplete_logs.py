@@ -1,9 +1,7 @@
 """The first confirmation of a restore, with logs that lack lines."""
 
 import asyncio
-import contextlib
 import itertools
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -11,19 +9,8 @@ import pytest
 
 import journal
 from journal.admin import Admin
-from tests.support.restores import Placed, Shop
-from tests.support.service import BY
-
-
-@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
-def targets(request: pytest.FixtureRequest, tmp_path: Path) -> list[Any]:
-    return [request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "restored"]
-
-
-@pytest.fixture
-def shop(targets: list[Any], tmp_path: Path) -> Iterator[Shop]:
-    with contextlib.ExitStack() as stack:
-        yield Shop(tmp_path, stack, targets)
+from tests.support.mailer import BY
+from tests.support.restores import JournalShop as Shop, Placed
 
 
 def work(shop: Shop, day: str) -> Path:
@@ -55,7 +42,7 @@ def test_without_a_rotated_file_the_confirmation_is_refused_and_no_effect_runs(s
 
 def test_max_missing_limits_only_the_first_confirmation(shop: Shop) -> None:
     monday, tuesday, wednesday = lose_three_days(shop)
-    shop.app.close()
+    shop.close()
 
     async def confirm() -> None:
         async with journal.open_async(shop.location) as j:

@@ -3,9 +3,8 @@
 The store takes no part in these decisions, so the tests use only LMDB. `test_restores.py` runs on both stores.
 """
 
-import contextlib
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +13,7 @@ import pytest
 import journal
 from journal import Accepted, Intent, Uncertain
 from journal.admin import Admin
-from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
+from tests.support.restores import JournalShop as Shop, Placed, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]
 
@@ -29,9 +28,8 @@ READINGS = {
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Iterator[Shop]:
-    with contextlib.ExitStack() as stack:
-        yield Shop(tmp_path, stack, [tmp_path / "first", tmp_path / "second"])
+def targets(tmp_path: Path) -> list[Path]:
+    return [tmp_path / "first", tmp_path / "second"]
 
 
 def call(shop: Shop, run: Callable[[], object], **options: Any) -> None:
@@ -203,35 +201,11 @@ def test_denying_the_attempt_in_the_backup_does_not_rule_out_a_lost_one(shop: Sh
     assert shop.sent == ["mail"]
 
 
-def test_held_effect_reports_the_restore_rather_than_its_grace_period(shop: Shop) -> None:
+def test_waiting_effect_reports_the_restore_rather_than_its_grace_period(shop: Shop) -> None:
     shop.lose()
     with pytest.raises(journal.EffectUnresolvedError) as raised:
         shop.j.effect("k", run=shop.send, reconcile=shop.find, grace=60)
     assert raised.value.reason == "restored"
-
-
-def test_job_redoes_two_logged_calls_of_one_function(shop: Shop) -> None:
-    pay = shop.app.effect(name="pay", idempotent="forever")(shop.send)
-    checkout: Any = shop.app.handler(name="checkout")(lambda _: [pay("deposit"), pay("rest")])
-    checkout.submit(Placed(), id="7")
-    shop.lose(shop.app.recover)
-    shop.j.confirm_restored(logs=shop.logs)
-    shop.app.recover()
-    assert [job.status for job in shop.app.jobs()] == ["completed"]
-
-
-def test_logged_call_does_not_hold_the_call_of_another_job(shop: Shop) -> None:
-    pay = shop.app.effect(name="pay")(shop.send)
-    checkout: Any = shop.app.handler(name="checkout")(lambda _: pay("order"))
-
-    def check_out(order: str) -> None:
-        checkout.submit(Placed(), id=order)
-        shop.app.recover()
-
-    shop.lose(lambda: check_out("lost"))
-    shop.j.confirm_restored(logs=shop.logs)
-    check_out("new")
-    assert [job.status for job in shop.app.jobs()] == ["completed"]
 
 
 def test_logged_effect_without_a_lookup_does_not_wait_for_its_grace_period(shop: Shop) -> None:
@@ -411,23 +385,21 @@ def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window
     assert outcome(shop) == "mail"
 
 
-@pytest.mark.parametrize("is_accepted", [False, True])
-def test_call_with_changed_arguments_is_held_again_after_the_next_restore(shop: Shop, is_accepted: bool) -> None:
-    app = shop.app
-    reference = "first"
-    pay = app.effect(name="pay", idempotent="forever")(shop.send)
-    checkout: Any = app.handler(name="checkout")(lambda _: pay(reference))
-    job = checkout.submit(Placed(), id="7")
-    shop.lose(app.recover)
+@pytest.mark.parametrize("is_allowed", [False, True])
+def test_call_with_changed_arguments_is_stopped_again_after_the_next_restore(shop: Shop, is_allowed: bool) -> None:
+    def pay(reference: str) -> str:
+        intent = Intent("k", run=lambda: shop.send(reference), request=reference, idempotent="forever")
+        return str(shop.j.recover(intents=lambda _: [intent]).stopped)
+
+    shop.lose(lambda: pay("first"))
     shop.j.confirm_restored(logs=shop.logs)
-    reference = "second"
-    app.recover()
-    if is_accepted:
-        assert job.retry(accept_changes=True)
+    assert "(conflict)" in pay("second")
+    if is_allowed:
+        shop.j.confirm_restored(ignore_changes=["request"])
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    app.recover()
-    assert (shop.sent, [job.status for job in app.jobs()]) == (["first"], ["parked"])
+    assert "(conflict)" in pay("second")
+    assert shop.sent == ["first"]
 
 
 # The confirmation
@@ -466,7 +438,7 @@ def test_restore_can_be_confirmed_with_a_clock_at_zero(shop: Shop, tmp_path: Pat
 def test_confirming_again_needs_no_write(shop: Shop) -> None:
     shop.lose()
     shop.j.confirm_restored(without_logs=True)
-    shop.app.close()
+    shop.close()
     with journal.open(shop.location, readonly=True) as j:
         assert not Admin(j).confirm_restored(actor="ann", reason="to be sure")
 
@@ -480,10 +452,8 @@ def test_empty_log_file_is_accepted_beside_another(shop: Shop) -> None:
     assert lost_effects(shop) == 1
 
 
-def test_logs_with_only_the_warning_of_a_failed_job_confirm_nothing(shop: Shop) -> None:
-    divide: Any = shop.app.handler(name="divide")(lambda _: 1 / 0)
-    divide.submit(Placed(), id="1")
-    shop.lose(shop.app.recover)
+def test_logs_with_only_the_warning_of_a_failed_effect_confirm_nothing(shop: Shop) -> None:
+    shop.lose(lambda: be_refused(shop))
     (log,) = shop.logs
     warnings = [line for line in log.read_text().splitlines(keepends=True) if "error=" in line]
     assert warnings
@@ -497,19 +467,6 @@ def test_line_that_reports_no_commit_does_not_count_as_an_info_line(shop: Shop) 
     shop.logs[0].write_text(f"order_is_late journal_id={shop.j.journal_id!r} position=1\n")
     with pytest.raises(ValueError, match="no info lines"):
         shop.j.confirm_restored(logs=shop.logs)
-
-
-def test_line_of_a_due_retry_counts_as_an_info_line_despite_its_error(shop: Shop) -> None:
-    divide: Any = shop.app.handler(name="divide")(lambda _: 1 / 0)
-    divide.submit(Placed(), id="1")
-    shop.app.recover()
-    shop.clock.advance(3600)
-    shop.lose(shop.app.recover)
-    (log,) = shop.logs
-    (line,) = (line for line in log.read_text().splitlines(keepends=True) if "is_due=" in line and "error=" in line)
-    log.write_text(line)
-    shop.j.confirm_restored(logs=[log])
-    assert not Admin(shop.j).status().restore_unconfirmed
 
 
 @pytest.mark.parametrize(

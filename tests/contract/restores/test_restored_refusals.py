@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectFailedError, Intent, NotPerformed, Settled, Uncertain
+from journal import Accepted, Intent, NotPerformed, Settled, Uncertain
 from journal.admin import Admin
 from journal.admin._reports.overview import not_redone
-from journal.testing import fast_forward
-from tests.support.restores import Placed, Shop
+from tests.support.restores import JournalShop as Shop, Placed
 from tests.support.stubs import Stub
 
 GRACE = 10
@@ -128,31 +127,35 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     assert "effect_failed_in_doubt" not in shop.logs[0].read_text()
 
 
-@pytest.mark.parametrize("is_charged", [False, True])
-def test_job_continues_a_refusal_that_only_the_old_logs_show(shop: Shop, is_charged: bool) -> None:
-    responses = [TimeoutError(), CustomerLeftError("the customer has left")]
+@pytest.mark.parametrize("answer, stop_reason, refunds", [("ch_1", "unresolved", 0), (NotPerformed(), None, 1)])
+def test_saga_continues_a_refusal_that_only_the_old_logs_show(
+    shop: Shop, answer: object, stop_reason: str | None, refunds: int
+) -> None:
+    pay = Stub(TimeoutError(), CustomerLeftError("the customer has left"))
+    refund = Stub("refunded")
+    intent = Intent(
+        "k",
+        run=pay,
+        reconcile=Stub(answer),
+        idempotent=WINDOW,
+        permanent=CustomerLeftError,
+        grace=GRACE,
+        on_permanent_failure=lambda _: [Intent("refund", run=refund, idempotent=False)],
+    )
 
-    @shop.app.effect(idempotent=WINDOW, permanent=CustomerLeftError, grace=GRACE, on_uncertain="continue")
-    def pay() -> str:
-        shop.send("charge")
-        raise responses.pop(0)
+    def recover() -> Settled:
+        return shop.j.recover(intents=lambda _: [intent], on_uncertain="continue")
 
-    @shop.app.handler(permanent=EffectFailedError)
-    def order(_number: int) -> None:
-        pay()
-
-    lookup = Stub(None)
-    pay.reconcile(lambda: lookup())  # noqa: PLW0108 - the stub is replaced below
-    order.submit(7, id="7")
     shop.back_up()
-    fast_forward(shop.app, shop.clock, until=GRACE / 2)
-    assert responses == []
-    lookup = Stub("ch_1" if is_charged else NotPerformed())
+    recover()
+    recover()
     restore(shop)
 
-    fast_forward(shop.app, shop.clock)
+    recover()
+    shop.clock.advance(GRACE)
+    stop = recover().stopped
 
-    assert (order.job("7").info().status, len(shop.sent)) == ("parked" if is_charged else "failed", 2)
+    assert (stop and stop.reason, pay.count, refund.count) == (stop_reason, 2, refunds)
 
 
 @pytest.mark.parametrize("restores", [1, 2])

@@ -1,10 +1,8 @@
 """Effects after a confirmed restore: the window, and the old logs."""
 
 import asyncio
-import contextlib
 import uuid
-from collections.abc import Callable, Iterator
-from datetime import timedelta
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,21 +11,13 @@ from unittest import mock
 import pytest
 
 import journal
-from journal import Accepted, Intent, NotPerformed, Uncertain
+from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
 from journal._core.effects.restore import logged_effects, lost_attempts
-from journal._store import CONFIRMATIONS_KEY, HOLD_NOTICES, LOGGED_EFFECTS, LOGGED_GROUPS, RESTORED_KEY
 from journal.admin import Admin
-from tests.support.restores import Placed, Shop, clear, deny, refuse
+from tests.support.restores import JournalShop as Shop, Placed, clear, deny, refuse
 from tests.support.threads import BackgroundCall
 
 WEEK = 7 * 86_400
-
-
-@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
-def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
-    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "first"
-    with contextlib.ExitStack() as stack:
-        yield Shop(tmp_path, stack, [target, tmp_path / "second"])
 
 
 def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(shop: Shop) -> None:
@@ -96,47 +86,26 @@ def test_logged_open_attempt_of_an_intent_that_declares_nothing_is_repeated(shop
     assert shop.j.recover(0, intents=lambda _: intents).ran == 1
 
 
-def test_job_parks_if_a_step_gives_a_logged_call_other_arguments(shop: Shop) -> None:
-    app = shop.app
-    new_id = app.step(name="new_id")(lambda: uuid.uuid4().hex)
-    pay = app.effect(name="pay", idempotent="forever")(lambda reference: shop.send(f"pay {reference}"))
-    checkout: Any = app.handler(name="checkout")(lambda _: pay(new_id()))
-    shop.lose(lambda: (checkout.submit(Placed(), id="7"), app.recover()))
+def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop) -> None:
+    def checkout(_event: Committed) -> list[Intent]:
+        reference = shop.j.step("reference", lambda: uuid.uuid4().hex)
+        return [Intent("pay", run=partial(shop.send, reference), request=reference, idempotent="forever")]
+
+    shop.lose(lambda: shop.j.recover(intents=checkout))
     shop.j.confirm_restored(logs=shop.logs)
-    checkout.submit(Placed(), id="7")
-    app.recover()
-    assert (len(shop.sent), [job.status for job in app.jobs()]) == (1, ["parked"])
+    assert "(conflict)" in str(shop.j.recover(intents=checkout).stopped)
+    assert len(shop.sent) == 1
 
 
-def test_job_parks_if_the_lookup_of_its_second_equal_call_finds_a_result(shop: Shop) -> None:
-    app = shop.app
-    remind = app.effect(name="remind")(lambda to: shop.send(to.lower()))
-    remind.reconcile(lambda to: to if to in shop.sent else None)
-    dun: Any = app.handler(name="dun")(lambda _: [remind("ann"), remind("ann")])
-    dun.submit(Placed(), id="1")
-    shop.lose()
-    shop.j.confirm_restored(without_logs=True)
-    app.recover()
-    assert (shop.sent, [job.status for job in app.jobs()]) == (["ann"], ["parked"])
-
-
-@pytest.mark.parametrize("route", ["job", "reaction"])
-@pytest.mark.parametrize("has_logs, status", [(True, "parked"), (False, "completed")])
-def test_job_holds_a_found_result_until_the_confirmation(shop: Shop, route: str, has_logs: bool, status: str) -> None:
-    app = shop.app
-    mail = app.effect(name="mail")(lambda: shop.send("second mail"))
-    mail.reconcile(lambda: "earlier mail")
-    if route == "job":
-        notify: Any = app.handler(name="notify")(lambda _: mail())
-        notify.submit(Placed(), id="1")
-    else:
-        app.reaction(Placed, name="notify", start="beginning")(lambda _: mail())
+@pytest.mark.parametrize("has_logs, phase", [(True, "uncertain"), (False, "accepted")])
+def test_found_result_of_an_old_event_is_accepted_only_without_logs(shop: Shop, has_logs: bool, phase: str) -> None:
+    intents = [Intent("k", run=shop.send, reconcile=lambda: "earlier mail")]
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
-    app.recover()
-    assert [job.status for job in app.jobs()] == ["waiting"]
+    shop.j.recover(intents=lambda _: intents)
+    assert list(shop.j.effects()) == []
     shop.j.confirm_restored(logs=shop.logs if has_logs else (), without_logs=not has_logs)
-    app.recover()
-    assert (shop.sent, [job.status for job in app.jobs()]) == (["mail"], [status])
+    shop.j.recover(intents=lambda _: intents)
+    assert (shop.sent, [record.phase for record in shop.j.effects()]) == (["mail"], [phase])
 
 
 def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Shop) -> None:
@@ -238,27 +207,25 @@ def test_new_consumer_starts_at_the_end_of_the_backup_while_the_restore_is_uncon
     position = shop.j.append("orders", Placed(), op_id="again").position
     consumer = BackgroundCall(lambda: shop.j.consume("mail", intents=intents, start="end"))
     shop.j.wait_for_cursor("mail", position)
-    shop.app.close()
+    shop.close()
     consumer.result()
     assert shop.sent == ["again"]
 
 
-def test_logged_effects_of_a_reaction_and_a_direct_call_are_not_repeated(shop: Shop) -> None:
-    app = shop.app
-    mail = app.effect(name="mail", once_per=lambda to: to)(lambda to: shop.send(to.lower()))
-    app.reaction(Placed, name="confirm", start="beginning")(lambda event: mail(event.op_id))
+def test_logged_effects_of_a_consumer_and_a_direct_call_are_not_repeated(shop: Shop) -> None:
+    def mails(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), run=partial(shop.send, event.op_id), idempotent=False)]
 
     def work() -> None:
         shop.j.append("orders", Placed(), op_id="ann")
-        app.recover()
-        mail("bob")
+        shop.j.recover("mails", intents=mails, start="beginning", on_uncertain="continue")
+        shop.j.effect(("mail", "bob"), run=partial(shop.send, "bob"))
 
     shop.lose(work)
     shop.j.confirm_restored(logs=shop.logs)
-    with pytest.raises(journal.EffectUncertainError):
-        work()
-    assert sorted(shop.sent) == ["ann", "bob", "saved"]
-    assert [job.status for job in app.jobs()] == ["parked", "parked"]
+    work()
+    assert shop.sent == ["saved", "ann", "bob"]
+    assert [record.reason for record in shop.j.effects()] == ["result-lost"] * 3
 
 
 def test_async_journal_confirms_with_logs(shop: Shop) -> None:
@@ -267,7 +234,7 @@ def test_async_journal_confirms_with_logs(shop: Shop) -> None:
             await j.confirm_restored(logs=shop.logs)
 
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.app.close()
+    shop.close()
     asyncio.run(confirm())
     assert shop.j.effect("k", run=shop.send) == Uncertain()
 
@@ -315,20 +282,18 @@ def test_repeated_decision_of_an_operator_does_not_repeat_a_logged_effect(shop: 
 
 
 def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop) -> None:
-    app, references = shop.app, ["refused", "paid"]
-    pay = app.effect(name="pay", idempotent="forever")(lambda reference: provider(reference))  # noqa: PLW0108
     provider = mock.Mock(side_effect=[NotPerformed("no"), "paid", "paid again"])
-    checkout: Any = app.handler(name="checkout")(lambda _: pay(references[0]))
-    checkout.submit(Placed(), id="7")
-    shop.lose(app.recover)
+
+    def pay(reference: str) -> journal.Settled:
+        return shop.j.recover(intents=lambda _: [Intent("k", run=provider, request=reference, idempotent="forever")])
+
+    shop.lose(lambda: pay("first"))
     shop.j.confirm_restored(without_logs=True)
-    references.reverse()
-    app.recover()
+    pay("second")
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    references.reverse()
-    app.recover()
-    assert (provider.call_count, [job.status for job in app.jobs()]) == (2, ["parked"])
+    assert "(conflict)" in str(pay("first").stopped)
+    assert provider.call_count == 2
 
 
 def test_later_refusal_does_not_erase_a_logged_success(shop: Shop) -> None:
@@ -395,7 +360,7 @@ def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
 
 def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Shop) -> None:
     def back_up_and_send() -> str:
-        shop.j.backup(shop._backup)
+        shop.back_up()
         return shop.send()
 
     shop.j.effect("k", run=back_up_and_send)
@@ -410,21 +375,17 @@ def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Sho
 
 
 def test_logged_refusal_does_not_restart_the_window_of_an_earlier_attempt(shop: Shop) -> None:
-    app = shop.app
     provider = mock.Mock(side_effect=[TimeoutError, NotPerformed("no"), TimeoutError, "paid again"])
-    pay = app.effect(name="pay", idempotent=timedelta(hours=1))(lambda: provider("order"))
-    checkout: Any = app.handler(name="checkout")(lambda _: pay())
 
     def try_twice() -> None:
-        app.recover()
+        attempt(shop, provider, window=3600)
         shop.clock.advance(2000)
-        app.recover()
+        attempt(shop, provider, window=3600)
 
-    checkout.submit(Placed(), id="7")
     shop.lose(try_twice)
     shop.j.confirm_restored(logs=shop.logs)
     try_twice()
-    assert (provider.call_count, [job.status for job in app.jobs()]) == (3, ["parked"])
+    assert (provider.call_count, [record.phase for record in shop.j.effects()]) == (3, ["uncertain"])
 
 
 def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(shop: Shop) -> None:
@@ -438,37 +399,11 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     assert (provider.call_count, detail.may_have_happened) == (2, True)
 
 
-@pytest.mark.parametrize("shop", ["lmdb"], indirect=True)  # The original journal is always a file.
-def test_journal_that_was_never_restored_reads_nothing_about_restores(shop: Shop) -> None:
-    mail = shop.app.effect(name="mail", once_per=lambda what: what)(shop.send)
-    notify: Any = shop.app.handler(name="notify")(lambda _: mail("in a job"))
-    notify.submit(Placed(), id="1")
-    store = shop.j._store
-    with (
-        mock.patch.object(store, "get", wraps=store.get) as get,
-        mock.patch.object(store, "scan", wraps=store.scan) as scan,
-    ):
-        shop.app.recover()
-        mail("direct")
-    keys = [key for call in get.call_args_list for key in call.args[0]]
-    keys += [call.args[0] for call in scan.call_args_list]
-    assert shop.sent == ["in a job", "direct"]
-    assert keys
-    assert [
-        key
-        for key in keys
-        if key.startswith((RESTORED_KEY, CONFIRMATIONS_KEY, HOLD_NOTICES, LOGGED_EFFECTS, LOGGED_GROUPS))
-    ] == []
-
-
-def test_effect_of_a_job_reads_the_restore_once(shop: Shop) -> None:
-    mail = shop.app.effect(name="mail")(shop.send)
-    notify: Any = shop.app.handler(name="notify")(lambda _: mail())
+def test_effect_reads_the_restore_once(shop: Shop) -> None:
     shop.lose()
     shop.j.confirm_restored(without_logs=True)
-    notify.submit(Placed(), id="1")
     with mock.patch.object(lost_attempts, "review", wraps=lost_attempts.review) as review:
-        shop.app.recover()
+        shop.j.effect("k", run=shop.send)
     assert (shop.sent, review.call_count) == (["mail"], 1)
 
 

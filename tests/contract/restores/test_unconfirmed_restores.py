@@ -1,22 +1,15 @@
 """Until a restore is confirmed, no effect is attempted or looked up, whatever the backup records."""
 
-import asyncio
-import contextlib
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
-from journal import App, EffectFailedError, EffectUnresolvedError, Intent, NotPerformed, Retry
+from journal import EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal.admin import Admin
-from journal.app._engine.running.direct_calls import BackgroundLookup
 from journal.cli.postgres import mark_restored
-from journal.testing import ManualClock, fast_forward
-from tests.support.races import Races
-from tests.support.restores import Placed, Shop
-from tests.support.service import BY, COMPLETED, status
+from tests.support.mailer import BY
+from tests.support.restores import JournalShop as Shop, Placed
 from tests.support.stubs import Stub
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -27,140 +20,128 @@ class DeclinedError(Exception):
     pass
 
 
-@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
-def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
-    target = request.getfixturevalue("postgres_url") if request.param == "postgres" else tmp_path / "restored"
-    with contextlib.ExitStack() as stack:
-        yield Shop(tmp_path, stack, [target])
-
-
-def work_for_days(shop: Shop) -> None:
+def work_for_days(shop: Shop, intent: Intent) -> journal.Settled:
     for _ in range(4):
-        shop.app.recover()
         shop.clock.advance(DAY)
+        settled = work(shop, intent)
+    return settled
+
+
+def work(shop: Shop, intent: Intent) -> journal.Settled:
+    """Run a consumer whose only event has this intent."""
+    shop.j.append("order-7", Placed(), op_id="7")
+    return shop.j.recover("orders", intents=lambda _: [intent], stream="order-7", start="beginning")
+
+
+def awaits_confirmation(settled: journal.Settled) -> bool:
+    error = settled.stopped and settled.stopped.error
+    return isinstance(error, EffectUnresolvedError) and error.reason == "restored"
 
 
 @pytest.mark.parametrize("first_error", [NotPerformed("closed"), TimeoutError()], ids=["refused", "open"])
-@pytest.mark.parametrize("api", ["sync", "async"])
-def test_job_does_not_ship_an_order_that_was_refunded_after_the_backup(
-    shop: Shop, api: str, first_error: Exception
-) -> None:
-    app, carrier = shop.app, Stub(first_error, DeclinedError(), "shipped")
-    declare = app.effect(name="ship", idempotent="forever", permanent=DeclinedError)
+def test_saga_does_not_ship_an_order_that_was_refunded_after_the_backup(shop: Shop, first_error: Exception) -> None:
+    carrier = Stub(first_error, DeclinedError(), "shipped")
+    refund = Intent("refund", run=lambda: shop.send("refund"), reconcile=lambda: "refunded" if shop.sent else None)
+    ship = Intent(
+        "ship",
+        run=carrier,
+        reconcile=Stub(NotPerformed()),
+        idempotent="forever",
+        permanent=DeclinedError,
+        on_permanent_failure=lambda _: [refund],
+    )
+    work(shop, ship)
+    shop.lose(lambda: work_for_days(shop, ship))
 
-    @app.effect
-    def refund() -> None:
-        shop.send("refund")
-
-    refund.reconcile(lambda: "refunded" if shop.sent else None)
-
-    def ship_sync() -> None:
-        carrier()
-
-    async def ship_async() -> None:
-        carrier()
-
-    def fulfil_sync() -> None:
-        try:
-            ship()
-        except EffectFailedError:
-            refund()
-
-    async def fulfil_async() -> None:
-        try:
-            await ship()
-        except EffectFailedError:
-            await asyncio.to_thread(refund)
-
-    ship: Any = declare(ship_sync if api == "sync" else ship_async)
-    fulfil: Any = app.handler(name="fulfil")(fulfil_sync if api == "sync" else fulfil_async)
-    job = fulfil.submit(id="7")
-    app.recover()
-    shop.lose(lambda: fast_forward(app, shop.clock))
-
-    app.recover()
-    assert status(job) == ("waiting", "restored")
+    assert awaits_confirmation(work(shop, ship))
     shop.j.confirm_restored(logs=shop.logs)
-    fast_forward(app, shop.clock)
 
-    assert (status(job), carrier.count, shop.sent) == (COMPLETED, 2, ["refund"])
+    assert (work(shop, ship).stopped, carrier.count, shop.sent) == (None, 2, ["refund"])
 
 
 @pytest.mark.parametrize("idempotent", [False, "forever"])
-def test_job_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent: Any) -> None:
-    app, send, find = shop.app, Stub(TimeoutError(), "sent"), Stub(NotPerformed())
-    mail = app.effect(name="mail", idempotent=idempotent, retry=Retry(attempts=2))(lambda to: send())
-    mail.reconcile(lambda to: find())
-    job = app.handler(name="remind")(lambda _: mail("ann")).submit(Placed(), id="7")
-    app.recover()
+def test_event_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempotent: Any) -> None:
+    send, find = Stub(TimeoutError(), "sent"), Stub(NotPerformed())
+    mail = Intent("mail", run=send, reconcile=find, idempotent=idempotent)
+    work(shop, mail)
     shop.lose()
 
-    work_for_days(shop)
-    assert (status(job), send.count, find.count) == (("waiting", "restored"), 1, 0)
+    assert awaits_confirmation(work_for_days(shop, mail))
+    assert (send.count, find.count) == (1, 0)
 
     shop.j.confirm_restored(without_logs=True)
-    app.recover()
-    assert job.result(0) == "sent"
+    work(shop, mail)
+    assert shop.j.result("mail") == "sent"
 
 
-def test_cleanup_waits_for_the_confirmation(shop: Shop) -> None:
-    app, send = shop.app, Stub(TimeoutError(), None)
-    release = app.effect(name="release", idempotent="forever")(lambda seat: send())
-
-    @app.handler(cleanup=[release])
-    def reserve() -> None:
-        try:
-            app.sleep("hold", 30 * DAY)
-        finally:
-            release("1A")
-
-    job = reserve.submit(id="7")
-    app.recover()
-    job.cancel()
-    app.recover()
+def test_compensation_waits_for_the_confirmation(shop: Shop) -> None:
+    release = Stub(TimeoutError(), None)
+    charge = Intent(
+        "charge",
+        run=Stub(DeclinedError()),
+        idempotent=False,
+        permanent=DeclinedError,
+        on_permanent_failure=lambda _: [Intent("release", run=release, idempotent="forever")],
+    )
+    work(shop, charge)
     shop.lose()
 
-    work_for_days(shop)
-    assert send.count == 1
+    work_for_days(shop, charge)
+    assert release.count == 1
 
     shop.j.confirm_restored(without_logs=True)
-    app.recover()
-    assert (job.info().status, send.count) == ("cancelled", 2)
+    assert (work(shop, charge).stopped, release.count) == (None, 2)
 
 
-def test_direct_call_is_looked_up_neither_by_its_caller_nor_by_a_worker(shop: Shop) -> None:
-    app, send, find = shop.app, Stub(TimeoutError()), Stub("found")
-    mail = app.effect(name="mail", once_per=lambda to: to, retry=Retry(attempts=2))(lambda to: send())
-    mail.reconcile(lambda to: find())
-    with pytest.raises(EffectUnresolvedError):
-        mail("ann")
+@pytest.mark.parametrize("is_in_backup", [False, True])
+def test_direct_call_accepts_no_found_result_before_the_confirmation(shop: Shop, is_in_backup: bool) -> None:
+    send, find = Stub(TimeoutError()), Stub("found")
+    if is_in_backup:
+        with pytest.raises(EffectUnresolvedError):
+            shop.j.effect("mail", run=send, reconcile=find)
     shop.lose()
     head = shop.j.head()
 
     with pytest.raises(EffectUnresolvedError) as raised:
-        mail("ann")
-    work_for_days(shop)
+        shop.j.effect("mail", run=send, reconcile=find)
     assert (raised.value.reason, find.count, shop.j.head()) == ("restored", 0, head)
 
     shop.j.confirm_restored(without_logs=True)
-    app.recover()
-    assert [effect.proof for effect in shop.j.effects()] == ["found"]
+    outcome = shop.j.effect("mail", run=send, reconcile=find)
+    assert outcome == (journal.Accepted("found", "reconcile") if is_in_backup else journal.Uncertain())
 
 
 def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: Shop) -> None:
-    app, send = shop.app, Stub(TimeoutError(), "sent")
-    mail = app.effect(name="mail", once_per=lambda to: to)(lambda to: send())
-    with pytest.raises(EffectUnresolvedError):
-        mail("ann")
+    send = Stub(TimeoutError(), "sent")
+    mail = Intent("mail", run=send, idempotent=False, on_uncertain="continue")
+    assert work_for_days(shop, mail).stopped is None
     shop.lose()
-    (effect,) = shop.j.effects()
-    Admin(shop.j).resolve(effect.key, NotPerformed("no"), expected_position=effect.position, resend=True, **BY)
+    Admin(shop.j).resolve("mail", NotPerformed("no"), resend=True, **BY)
 
-    work_for_days(shop)
-    assert send.count == 1
+    assert awaits_confirmation(work_for_days(shop, mail))
+    assert (send.count, Admin(shop.j).status().cursors[0].is_stuck) == (1, False)
 
     shop.j.confirm_restored(without_logs=True)
-    app.recover()
+    work(shop, mail)
+    assert (send.count, Admin(shop.j).status().needs_operator) == (2, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_running_consumer_keeps_a_resend_until_the_confirmation(shop: Shop, concurrency: int) -> None:
+    send = Stub(TimeoutError(), "sent")
+    mail = Intent("mail", run=send, idempotent=False, on_uncertain="continue")
+    work_for_days(shop, mail)
+    shop.lose()
+    admin = Admin(shop.j)
+    admin.resolve("mail", NotPerformed("no"), resend=True, **BY)
+    retry = Retry(initial=0.001, maximum=0.01)
+
+    with shop.j.consumer("orders", intents=lambda _: [mail], stream="order-7", concurrency=concurrency, retry=retry):
+        wait_until(lambda: "reason='restored'" in shop.logs[0].read_text())
+        shop.j.confirm_restored(without_logs=True)
+        wait_until(lambda: [(each.skipped, each.reason) for each in admin.status().cursors] == [((), None)])
+
     assert send.count == 2
 
 
@@ -193,7 +174,7 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
 
     j.confirm_restored(without_logs=True)
     wait_until(lambda: send.count == 2)
-    shop.app.close()
+    shop.close()
     consumer.result()
     assert not [line for line in failed_rounds() if line.startswith("consumer_stuck")]
 
@@ -222,21 +203,3 @@ def test_next_intent_is_not_recorded_with_the_outcome_of_an_effect_that_ran_thro
     assert settled.stopped is not None
     assert isinstance(settled.stopped.error, EffectUnresolvedError)
     assert (settled.ran, settled.stopped.error.reason, send.count) == (1, "restored", 0)
-
-
-@pytest.mark.postgres
-@pytest.mark.slow
-def test_failover_just_before_a_background_lookup_does_not_use_it_up(postgres_url: str, races: Races) -> None:
-    with contextlib.closing(App(postgres_url, clock=ManualClock())) as app:
-        send, find = Stub(TimeoutError()), Stub("found")
-        mail = app.effect(name="mail", once_per=lambda to: to, retry=Retry(attempts=1))(lambda to: send())
-        mail.reconcile(lambda to: find())
-        with pytest.raises(EffectUnresolvedError):
-            mail("ann")
-        races.before(BackgroundLookup, "run", lambda: mark_restored(postgres_url))
-        app.recover()
-        assert find.count == 0
-
-        app.journal.confirm_restored(without_logs=True)
-        app.recover()
-        assert find.count == 1

@@ -99,17 +99,11 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
     cluster.url += "?fsync=unchecked"
     journal.open(cluster.url).close()
     url = f"{add_role(cluster, 'writer')}&sslmode=disable&failover=lossless&sslpassword={SECRET}"
-    app = journal.App(url)
-
-    @app.handler(retry=journal.Retry(attempts=1))
-    def work(_: str) -> None:
-        raise ValueError("bug")
-
-    work.submit("", id="order")
-    app.recover()
-    app.journal.append("ann", 1, op_id="1")
-    app.journal.save_cursor("export", 0)
-    app.close()
+    mail = journal.Intent("mail", run=lambda: 1 / 0, idempotent=False)
+    with journal.open(url) as j:
+        j.append("ann", 1, op_id="1")
+        for _ in range(2):  # The second call makes the effect uncertain.
+            j.recover("export", intents=lambda _: [mail])
     monkeypatch.setenv(variable, url if variable == "JOURNAL_URL" else SECRET)
     shown = '"$JOURNAL_URL"' if variable == "JOURNAL_URL" else "user=writer&sslmode=disable&failover=lossless&fsync="
 
@@ -117,7 +111,8 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
         output = run(*command).output
         assert shown in output
         assert SECRET not in output + run(*command, "--json").output
-    (retry,) = re.findall(r"(?m)^ +(journal retry .*)", run("status", url).stdout)
-    run_in_shell(retry)
+    (skip,) = re.findall(r"(?m)^ +(journal skip .* --force .*)", run("status", url).stdout)
+    run_in_shell(skip)
 
-    assert run_json("status", url)[0]["to_retry"] == 0
+    with journal.open(url) as j:
+        assert j.recover("export", intents=lambda _: [mail]).stopped is None
