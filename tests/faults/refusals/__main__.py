@@ -7,7 +7,8 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.refusals.histories import LIMITS, ROUTES, VIOLATIONS, explore
+from tests.faults.refusals.histories import LIMITS, VIOLATIONS, explore
+from tests.faults.refusals.shop import ROUTES
 from tests.support import postgres
 from tests.support.processes import ForkServer
 

@@ -8,13 +8,12 @@ from typing import NamedTuple
 
 from journal.testing import ManualClock
 from tests.faults.refusals.provider import Answer, Lookup
-from tests.faults.refusals.shop import KILL, RETRY_SECONDS, WINDOW_SECONDS, Shop, World, serve_until_killed
+from tests.faults.refusals.shop import KILL, RETRY_SECONDS, Shop, World, serve_until_killed
 from tests.support.processes import KILLED, Processes
 
-ROUTES = tuple(WINDOW_SECONDS)
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")
-LIMITS = ("misled", "exhausted")
-"""The wrong or inconvenient endings that the journal cannot avoid. docs/internals/crashes.md explains them."""
+LIMITS = ("misled",)
+"""The wrong endings that the journal cannot avoid. docs/internals/crashes.md explains them."""
 
 
 class Result(NamedTuple):
@@ -58,7 +57,7 @@ class Runner:
         self._location = location
         self._processes = processes
         self._numbers = itertools.count()
-        self._world = World(route, "", ManualClock().now, [])
+        self._world = World("", ManualClock().now, [])
         self._shop = Shop(route, location, self._world)
 
     def close(self) -> None:
@@ -66,7 +65,7 @@ class Runner:
 
     def run(self, script: list[str]) -> Result:
         """Make the choices of `script`, and let the order end. Only a history with a kill needs a second process."""
-        world = World(self._route, f"order-{next(self._numbers)}", self._world.clock.now, script)
+        world = World(f"order-{next(self._numbers)}", self._world.clock.now, script)
         if any(choice.startswith(KILL) for choice in script):
             world = self._run_until_killed(world)
         self._world = world
@@ -96,8 +95,6 @@ def _judge(world: World, ending: str) -> str:
         return "misled" if world.lookup is Lookup.BROAD and has_missed_decline else "unpaid"
     if ending in ("accepted", "failed"):
         return "right"
-    if ending == "retries-exhausted" and not world.has_seen_refusal:
-        return "exhausted"
     if ending != "uncertain":
         return "stuck"
     return "operator" if _is_ambiguous(world, payments) else "needless-operator"

@@ -1,10 +1,9 @@
-"""A shop that charges for each order, through `recover` or in a job."""
+"""A shop that charges for each order, with or without a handler for permanent failures."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import journal
-from journal import App, Committed, EffectFailedError, Intent, Retry, current_attempt
+from journal import Committed, EffectFailedError, Intent, current_attempt
 from journal.testing import ManualClock
 from tests.faults.refusals.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
 from tests.support.processes import crash, send_to_parent
@@ -12,8 +11,10 @@ from tests.support.stubs import RecordingLogger
 
 ATTEMPTS = 3
 RETRY_SECONDS = 10
-WINDOW_SECONDS = {"recover": 25, "job": 86_400}
-"""The routes, and their `idempotent`. After three attempts, an intent's window closes and a job's `retry` runs out."""
+ROUTES = ("recover", "saga")
+"""A `saga` handles a declined charge, and its journal has `uncertain_after_grace`."""
+WINDOW_SECONDS = 25
+"""The charge's `idempotent`. The window closes after three attempts."""
 ROUNDS_MAX = 12
 SURVIVE = "survive"
 KILL = "kill"
@@ -28,10 +29,10 @@ class World:
         has_seen_refusal: Whether the journal has received a refusal, and has had the time to record it.
     """
 
-    def __init__(self, route: str, order: str, now: int, script: Sequence[str]) -> None:
+    def __init__(self, order: str, now: int, script: Sequence[str]) -> None:
         self.order = order
         self.clock = ManualClock(now)
-        self.provider = Provider(self.clock, memory_seconds=WINDOW_SECONDS[route] + GRACE_SECONDS)
+        self.provider = Provider(self.clock, memory_seconds=WINDOW_SECONDS + GRACE_SECONDS)
         self._script = list(script)
         self.choices: list[str] = []
         self.branches: list[list[str]] = []
@@ -87,25 +88,23 @@ class Shop:
     def __init__(self, route: str, location: str, world: World) -> None:
         self._route = route
         self._world = world
-        options: dict[str, Any] = {"clock": lambda: self._world.clock.now, "logger": RecordingLogger()}
-        if route == "recover":
-            self._journal = journal.open(location, **options)
-        else:
-            self._app = App(location, concurrency=1, **options)
-            self._declare()
+        self._cancelled: set[str] = set()
+        self._journal = journal.open(
+            location,
+            clock=lambda: self._world.clock.now,
+            logger=RecordingLogger(),
+            uncertain_after_grace=route == "saga",
+        )
 
     def close(self) -> None:
-        if self._route == "recover":
-            self._journal.close()
-        else:
-            self._app.close()
+        self._journal.close()
 
     def serve(self, world: World) -> str:
         """Work until the order has ended. Return "accepted", "failed", or the reason why it needs an operator."""
         self._world = world
         for _ in range(ROUNDS_MAX):
             attempts = world.attempts
-            ending = self._recover() if self._route == "recover" else self._run_job()
+            ending = self._recover()
             if ending is not None:
                 return ending
             if world.attempts > attempts:
@@ -117,53 +116,27 @@ class Shop:
 
     def _recover(self) -> str | None:
         order = self._world.order
-        self._journal.append(order, "placed", op_id="placed")
+        event = self._journal.append(order, "placed", op_id="placed")
         settled = self._journal.recover(intents=self._intents, stream=order)
         if settled.stopped:
-            return "uncertain" if settled.stopped.reason == "uncertain" else None
-        return "failed" if settled.failed_permanently else "accepted"
+            record = self._journal.record(event.effect_key("charge"))
+            return "uncertain" if record and record.phase == "uncertain" else None
+        has_failed = order in self._cancelled if self._route == "saga" else settled.failed_permanently
+        return "failed" if has_failed else "accepted"
 
     def _intents(self, event: Committed) -> list[Intent]:
+        def cancel(_error: EffectFailedError) -> list[Intent]:
+            return [Intent(event.effect_key("cancel"), lambda: self._cancelled.add(event.stream), idempotent="forever")]
+
         intent = Intent(
             event.effect_key("charge"),
             run=self._world.charge,
             reconcile=self._world.look_up,
-            idempotent=WINDOW_SECONDS["recover"],
+            idempotent=WINDOW_SECONDS,
             permanent=RefusedError,
+            on_permanent_failure=cancel if self._route == "saga" else None,
         )
         return [intent]
-
-    def _run_job(self) -> str | None:
-        job = self._fulfil.submit(self._world.order, id=self._world.order)
-        self._app.recover()
-        info = job.info()
-        if info.status == "completed":
-            return job.result()
-        return info.reason if info.status == "parked" else None
-
-    def _declare(self) -> None:
-        retry = Retry(attempts=ATTEMPTS, initial=RETRY_SECONDS, maximum=RETRY_SECONDS, jitter=False)
-
-        @self._app.effect(idempotent=WINDOW_SECONDS["job"], permanent=RefusedError, retry=retry)
-        def charge(order: str) -> str:
-            assert order == self._world.order
-            return self._world.charge()
-
-        @charge.reconcile
-        def find_charge(order: str) -> str | None:
-            if order != self._world.order:  # The app also looks up the charges of earlier, parked jobs.
-                return None
-            return self._world.look_up()
-
-        @self._app.handler
-        def fulfil(order: str) -> str:
-            try:
-                charge(order)
-            except EffectFailedError:
-                return "failed"
-            return "accepted"
-
-        self._fulfil = fulfil
 
 
 def serve_until_killed(route: str, location: str, world: World) -> None:

@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from journal._core.effects import endings, ledger, outcomes
-from tests.faults.refusals.histories import ROUTES, VIOLATIONS, Result, Runner, explore
+from tests.faults.refusals.histories import VIOLATIONS, Result, Runner, explore
+from tests.faults.refusals.shop import ROUTES
 from tests.support.processes import Processes
 
 for_each_route = pytest.mark.parametrize("route", ROUTES)
@@ -65,9 +66,8 @@ def test_sample_with_kills_breaks_no_rule(
 
 
 @pytest.mark.slow(nightly=True)
-@for_each_route
 def test_refusal_that_is_final_at_once_hides_a_charge(
-    route: str, tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     release = endings.release
 
@@ -79,4 +79,4 @@ def test_refusal_that_is_final_at_once_hides_a_charge(
 
     monkeypatch.setattr(endings, "release", fail_at_once)
 
-    assert ("hidden", "lose-response refuse") in violations(explore(route, str(tmp_path), processes, kill_share=0))
+    assert ("hidden", "lose-response refuse") in violations(explore("recover", str(tmp_path), processes, kill_share=0))

@@ -9,10 +9,9 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.faults.deployments.__main__ import start_server
 from tests.faults.restores.drill import Drill
 from tests.faults.restores.verdict import Result
-from tests.support.postgres import cluster_root, sql, with_schema
+from tests.support.postgres import Cluster, cluster_root, sql, with_schema
 from tests.support.processes import ForkServer, Processes
 
 
@@ -28,9 +27,11 @@ def main() -> int:
     decisions: Counter[str] = Counter()
     violations: Counter[str] = Counter()
     with cluster_root(), ForkServer() as processes:
-        server = None
-        if options.store == "postgres":
-            server = options.server or start_server()
+        server = options.server if options.store == "postgres" else None
+        if options.store == "postgres" and server is None:
+            cluster = Cluster()
+            cluster.start()
+            server = cluster.url
         for seed in range(options.first, options.first + options.count):
             result = run(processes, server, seed)
             print(f"seed {seed}: {describe(result.totals())}", flush=True)

@@ -6,32 +6,17 @@ from collections.abc import Callable
 from pathlib import Path
 
 import journal
-from tests.faults.restores.provider import (
-    JOB_KINDS,
-    JOB_ROUTES,
-    KILLS,
-    KINDS,
-    REFUND_ROUTES,
-    ROUTES,
-    STAMPED_ROUTES,
-    Order,
-    Provider,
-)
+from tests.faults.restores.provider import COMMAND_ROUTES, KILLS, KINDS, ROUTES, Order, Provider
 from tests.faults.restores.service import serve
 from tests.faults.restores.verdict import Result
 from tests.support.lines import read_lines
 from tests.support.processes import KILLED, Process, Processes
 from tests.support.restores import confirm_despite_gaps
 
-PAIRS = [
-    (kind, route)
-    for kind, route in itertools.product(KINDS, ROUTES)
-    if route in JOB_ROUTES or kind not in JOB_KINDS
-    if kind != "random" or route not in {*STAMPED_ROUTES, "stock"}
-]
-"""Every kind of effect on every route. A random argument in a new job, or before a new decision, is a known limit."""
-PAIRS_WITHOUT_LOGS = [(kind, route) for kind, route in PAIRS if route not in {*STAMPED_ROUTES, *REFUND_ROUTES}]
-"""Only the logs protect work that is decided again."""
+PAIRS = [(kind, route) for kind, route in itertools.product(KINDS, ROUTES) if kind != "once" or route in COMMAND_ROUTES]
+"""Every kind of effect on every route. Outside `COMMAND_ROUTES`, all keys are business keys."""
+PAIRS_WITHOUT_LOGS = [(kind, route) for kind, route in PAIRS if route != "saga"]
+"""Only the logs keep a refunded order from being shipped."""
 CUSTOMERS = 3  # With so few, a lookup by customer nearly always finds another order.
 ROUNDS_MAX = 12  # Each of a saga's three effects may need a decision after a restore, and another after each kill.
 
@@ -58,7 +43,7 @@ class Drill:
         self._serve(self._new_orders(6))
         self._serve(self._new_orders(12), restarts=False)
         self.back_up()
-        self._serve(self._new_orders(33))
+        self._serve(self._new_orders(len(self._pairs)))
         for is_first in (True, False):
             self._serve(self._new_orders(6), restarts=False)
             self._disturb(self._orders, fault_share=0.03, stock_share=0.7)
@@ -90,8 +75,9 @@ class Drill:
         self.location = self._new_location()
         journal.restore(self.directory / f"backup-{self._backups}", self.location)
 
-    def plant(self, order: Order, fault: str) -> None:
-        self._provider.plant(order, fault)
+    def run_workers(self) -> int:
+        """Let the workers, if there are any, fulfil the orders. Return the number of orders that have stopped."""
+        return 0
 
     def wait(self, process: Process[int]) -> int:
         return process.wait()
@@ -110,7 +96,7 @@ class Drill:
                 self._provider.toggle_stock(order)
             for effect in order.effects():
                 if self._random.random() < fault_share:
-                    self.plant(effect, self._random.choice([*KILLS, "refuse"]))
+                    self._provider.plant(effect, self._random.choice([*KILLS, "refuse"]))
 
     def _retries(self, share: float) -> list[Order]:
         return self._random.sample(self._orders, int(share * len(self._orders)))
@@ -122,7 +108,7 @@ class Drill:
                 serve, self.location, self.directory, orders, has_operator=has_operator, has_workers=self.has_workers
             )
             if self.wait(process) != KILLED:
-                return process.value()
+                return process.value() + self.run_workers()
             # With no grace period, a worker's request must not be under way during a failover.
             if not restarts and not self.has_workers:
                 return None

@@ -1,23 +1,19 @@
-"""The drill on a PostgreSQL server whose standby lags, with two `journal worker` processes."""
+"""The drill on a PostgreSQL server whose standby lags, with two workers that outlive each failover."""
 
-import os
+import itertools
 import shutil
-import subprocess
-import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import journal
 from tests.faults.restores.drill import Drill
-from tests.faults.restores.provider import JOB_ROUTES, KILLS, Order
-from tests.faults.restores.service import POLL_SECONDS
+from tests.faults.restores.service import POLL_SECONDS, work
 from tests.support.postgres import Cluster, sql
-from tests.support.processes import KILLED, Process, Processes
-from tests.support.threads import wait_until
+from tests.support.processes import KILLED, ChildError, Process, Processes
 
 
 class FailoverDrill(Drill):
-    """The workers run all jobs, and keep running during each failover. `stack` stops them and the standbys."""
+    """The workers run the consumer, and take turns to fulfil the orders. `stack` stops them and the standbys."""
 
     has_workers = True
 
@@ -27,7 +23,7 @@ class FailoverDrill(Drill):
         sql(primary.url, "UPDATE header SET silent_after = '1 hour'")  # A slow machine must not make owners silent.
         self._servers = [primary]
         self._stack = stack
-        self._worker_kills: set[str] = set()
+        self._turns = itertools.cycle(range(2))
         self._workers = [self._start_worker(number) for number in range(2)]
 
     def back_up(self) -> None:
@@ -46,32 +42,35 @@ class FailoverDrill(Drill):
         standby.start()
         standby.promote()
 
-    def plant(self, order: Order, fault: str) -> None:
-        """Kill a worker at most once at each point, because a new interpreter is expensive."""
-        if order.route in JOB_ROUTES and fault in KILLS:
-            if fault in self._worker_kills:
-                return
-            self._worker_kills.add(fault)
-        super().plant(order, fault)
-
     def wait(self, process: Process[int]) -> int:
         """Replace killed workers until the process has ended."""
         while not process.exits_within(POLL_SECONDS):
             for number, worker in enumerate(self._workers):
                 if worker.poll() is not None:
-                    assert worker.returncode == KILLED, (self.directory / f"worker-{number}.log").read_text()
-                    self._workers[number] = self._start_worker(number)
+                    self._replace_worker(number)
         return process.wait()
 
-    def _start_worker(self, number: int) -> subprocess.Popen[bytes]:
-        """Wait until the worker has opened the journal. One that finds a standby at its start exits."""
-        command = [sys.executable, "-m", "journal", "worker", "tests.faults.restores.worker:app"]
-        environment = os.environ | {"DRILL_JOURNAL": self.location, "DRILL_DIRECTORY": str(self.directory)}
-        environment.pop("PYTHONUNBUFFERED", None)
-        path = self.directory / f"worker-{number}.log"
-        with path.open("ab") as log:
-            start = log.tell()
-            worker = self._stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
+    def run_workers(self) -> int:
+        while True:
+            number = next(self._turns)
+            try:
+                self._workers[number].send("fulfil")
+                stopped = self._workers[number].receive()
+            except (ChildError, ConnectionError):
+                self._replace_worker(number)
+            else:
+                assert isinstance(stopped, int)
+                return stopped
+
+    def _replace_worker(self, number: int) -> None:
+        worker = self._workers[number]
+        assert worker.wait() == KILLED, worker.value()
+        self._workers[number] = self._start_worker(number)
+
+    def _start_worker(self, number: int) -> Process[None]:
+        """Start a worker, and wait until its consumer has started, which it could not do during a failover."""
+        worker = self._processes.start(work, self.location, self.directory, number)
         self._stack.callback(worker.kill)
-        wait_until(lambda: worker.poll() is not None or b"running the jobs" in path.read_bytes()[start:])
+        with suppress(ChildError):  # Its consumer may reach a kill at once.
+            worker.receive()
         return worker

@@ -11,23 +11,20 @@ from tests.support.processes import crash
 
 LOOKUP_KINDS = ("key", "name", "customer")
 """The field by which a lookup searches. A search by customer is too broad, because it also finds other orders."""
-IDEMPOTENT_KINDS = ("idempotent", "random")
-"""A `random` effect gets an argument from a step, so its key changes if a restore loses that step."""
 BLIND_KINDS = ("blind", "once")
-"""These have no lookup. A `once` effect takes its key from `once_per`."""
-KINDS = (*LOOKUP_KINDS, *IDEMPOTENT_KINDS, *BLIND_KINDS)
-JOB_KINDS = ("random", "once")
+"""These have no lookup. A `once` effect has a business key instead of one from `effect_key`."""
+KINDS = (*LOOKUP_KINDS, "idempotent", *BLIND_KINDS)
 
-STAMPED_ROUTES = ("chain-time", "chain-step")
-"""The command between the two reactions takes a time or a step's value, so its event gets a new ID after a restore."""
-CHAIN_ROUTES = ("chain", *STAMPED_ROUTES)
-REFUND_ROUTES = ("saga", "stock")
-"""A `saga` refunds an order if its shipment is declined. A `stock` job asks a step whether to ship or refund it."""
-JOB_ROUTES = ("job", "command", *CHAIN_ROUTES, *REFUND_ROUTES)
-ROUTES = ("direct", "recover", "consume", *JOB_ROUTES)
+COMMAND_ROUTES = ("command", "chain", "saga")
+"""On these routes, a command places the order in a stream of its own.
 
-KILLS = ("kill-before", "kill-after", "kill-lookup", "kill-unlogged", "kill-handler")
-"""Before and after a delivery, in a lookup, between an outcome's commit and its log line, and between a job's calls."""
+After its first effect, a `chain` executes another command, whose event has an effect too. A `saga` ships the order, and
+refunds it if the shipment is declined.
+"""
+ROUTES = ("direct", "recover", "consume", *COMMAND_ROUTES)
+
+KILLS = ("kill-before", "kill-after", "kill-lookup", "kill-unlogged", "kill-between")
+"""Before and after a delivery, in a lookup, between an outcome's commit and its log line, and between two effects."""
 
 
 class SoldOutError(Exception):
@@ -53,9 +50,9 @@ class Order:
 
     def effects(self) -> list["Order"]:
         """Return the effects that the order can have."""
-        if self.route in CHAIN_ROUTES:
+        if self.route == "chain":
             return [self, self.then("follow")]
-        if self.route in REFUND_ROUTES:
+        if self.route == "saga":
             return [self, self.then("ship"), self.then("refund")]
         return [self]
 
@@ -74,9 +71,8 @@ class Provider:
         if self._take(order, "refuse"):
             raise NotPerformed("try again")
         self.reach(order, "kill-before")
-        if order.kind not in IDEMPOTENT_KINDS or not self._search(order, "key"):
-            can_decline = order.route == "saga" and order.action == "ship"
-            if can_decline and not self.has_stock(order):
+        if order.kind != "idempotent" or not self._search(order, "key"):
+            if order.action == "ship" and not self.has_stock(order):
                 self._reach_outcome(order)
                 raise SoldOutError
             append_line(self.directory / "deliveries", self._request(order))
@@ -124,7 +120,7 @@ class Provider:
 
     def _reach_outcome(self, order: Order) -> None:
         if self._take(order, "kill-unlogged"):
-            logging.getLogger("journal").addFilter(lambda _: crash())
+            logging.getLogger("journal").addFilter(lambda line: order.name not in line.getMessage() or crash())
 
     def _take(self, order: Order, fault: str) -> bool:
         try:

@@ -1,36 +1,26 @@
-"""A service that reaches each kind of effect by each route, and the operator who decides held and uncertain calls."""
+"""A service that reaches each kind of effect by each route, and the operator who resolves uncertain effects."""
 
 import contextlib
 import logging
-import re
 import subprocess
 import sys
-import threading
-import time
-import uuid
-from collections.abc import Callable
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from journal import Accepted, App, Committed, Intent, NotPerformed, Retry, Transaction
+import journal
+from journal import Accepted, Committed, Intent, NotPerformed, Retry, Transaction
 from journal.admin import Admin
-from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, Key
-from journal.values import EffectRecord, JobInfo
-from tests.faults.restores.provider import (
-    CHAIN_ROUTES,
-    LOOKUP_KINDS,
-    REFUND_ROUTES,
-    Order,
-    Provider,
-    SoldOutError,
-    opposite,
-)
+from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, JournalUnavailableError, Key
+from journal.values import EffectRecord
+from tests.faults.restores.provider import LOOKUP_KINDS, Order, Provider, SoldOutError
 from tests.support.lines import append_line
-from tests.support.processes import TIMEOUT_SECONDS
+from tests.support.processes import TIMEOUT_SECONDS, receive_from_parent, send_to_parent
+from tests.support.threads import wait_until
 
-RETRY = Retry(initial=0.001)
+RETRY = Retry(initial=0.001, maximum=0.25)
 POLL_SECONDS = 0.25
 
 
@@ -42,210 +32,110 @@ class Queued:
 @dataclass
 class Placed:
     order: Order
-    stamp: str = ""
-
-
-@dataclass
-class Chained:
-    order: Order
 
 
 def place(tx: Transaction, order: Order) -> None:
-    tx.append(order.name, Chained(order) if order.route in CHAIN_ROUTES else Placed(order))
-
-
-def follow_up(tx: Transaction, order: Order, stamp: str) -> None:
-    tx.append(order.name, Placed(order.then("follow"), stamp))
-
-
-def declare_effects(app: App, provider: Provider, action: str) -> Callable[[Order], None]:
-    """Declare an action's effect of each kind, and return a function that calls the right one for an order."""
-    options: dict[str, Any] = {"retry": RETRY, "permanent": SoldOutError}
-
-    @app.step(name=f"{action}_reference")
-    def new_reference() -> str:
-        return uuid.uuid4().hex
-
-    @app.effect(name=f"{action}_idempotent", idempotent="forever", **options)
-    def idempotent(order: Order, _reference: str) -> str:
-        return provider.send(order)
-
-    @app.effect(name=f"{action}_blind", **options)
-    def blind(order: Order) -> str:
-        return provider.send(order)
-
-    @app.effect(name=f"{action}_once", once_per=lambda order: order.id, **options)
-    def once(order: Order) -> str:
-        return provider.send(order)
-
-    @app.effect(name=f"{action}_queryable", **options)
-    def queryable(order: Order) -> str:
-        return provider.send(order)
-
-    queryable.reconcile(provider.look_up)
-
-    def deliver(order: Order) -> None:
-        order = order.then(action)
-        provider.reach(order, "kill-handler")
-        if order.kind in LOOKUP_KINDS:
-            queryable(order)
-        elif order.kind == "blind":
-            blind(order)
-        elif order.kind == "once":
-            once(order)
-        else:
-            idempotent(order, new_reference() if order.kind == "random" else "")
-
-    return deliver
+    tx.append(order.id, Placed(order))
 
 
 def effect_name(key: Key) -> str:
-    """Return the provider's name for an effect. A job's key has the order's ID and the function's name."""
-    if isinstance(key, str):
-        return key
-    order_id = re.findall(r"order-\d+", str(key))[0]
-    action = re.findall(r"(send|follow|ship|refund)_(?:idempotent|blind|once|queryable)", str(key))[0]
-    return f"{order_id}-{action}"
+    """Return the provider's name for an effect, which is the last part of its key."""
+    return str(key[-1] if isinstance(key, tuple) else key)
 
 
 class Service:
     def __init__(self, location: str, directory: Path) -> None:
         self._location = location
-        self.provider = provider = Provider(directory)
-        self.app = app = App(location, events=Queued | Placed | Chained, grace=0, concurrency=1)
-        send = declare_effects(app, provider, "send")
-        follow = declare_effects(app, provider, "follow")
-        ship = declare_effects(app, provider, "ship")
-        refund = declare_effects(app, provider, "refund")
+        self.provider = Provider(directory)
+        self.j = journal.open(location, events=Queued | Placed, grace=0)
 
-        @app.step
-        def new_stamp() -> str:
-            return uuid.uuid4().hex
-
-        @app.step
-        def has_stock(order: Order) -> bool:
-            return provider.has_stock(order)
-
-        @app.handler
-        def fulfil(order: Order) -> None:
-            send(order)
-            if order.route == "saga":
-                try:
-                    ship(order)
-                except EffectFailedError:
-                    refund(order)
-            elif order.route == "stock":
-                if has_stock(order):
-                    ship(order)
-                else:
-                    refund(order)
-
-        @app.reaction(Chained, name="forward", start="beginning")
-        def forward(event: Committed[Chained]) -> None:
-            order = event.data.order
-            send(order)
-            stamp = ""
-            if order.route == "chain-time":
-                stamp = str(event.at)
-            elif order.route == "chain-step":
-                stamp = new_stamp()
-            app.journal.execute(follow_up, order, stamp)
-            provider.reach(order.then("follow"), "kill-handler")
-
-        @app.reaction(Placed, name="finish", start="beginning")
-        def finish(event: Committed[Placed]) -> None:
-            order = event.data.order
-            deliver = follow if order.action == "follow" else send
-            deliver(order)
-
-        self._fulfil = fulfil
+    def is_unconfirmed(self) -> bool:
+        restored = self.j.restored()
+        return restored is not None and not restored.confirmed_at
 
     def request(self, order: Order) -> None:
         if order.route == "direct":
             self._call(order)
-        elif order.route in {"job", *REFUND_ROUTES}:
-            self._fulfil.submit(order, id=order.id)
         elif order.route in {"recover", "consume"}:
-            self.app.journal.append(order.route, Queued(order), op_id=order.name)
+            self.j.append(order.route, Queued(order), op_id=order.name)
         else:
-            self.app.journal.execute(place, order, key=order.name)
+            self.j.execute(place, order, key=order.name)
 
     def recover(self) -> bool:
         """Run the effects of the route `recover`, and return whether it has reached the end."""
-        return not self.app.journal.recover(intents=self._intents, stream="recover", on_uncertain="continue").stopped
+        return not self.j.recover(intents=self._intents, stream="recover", on_uncertain="continue").stopped
 
-    def consume(self) -> None:
-        """Start the consumer, and wait until it has caught up. It ends when the app is closed."""
-        j = self.app.journal
-        options = {"stream": "consume", "start": "beginning", "on_uncertain": "continue", "retry": RETRY}
-        threading.Thread(target=j.consume, args=["orders"], kwargs={"intents": self._intents, **options}).start()
-        events = list(j.read("consume"))
-        j.wait_for_cursor("orders", events[-1].position if events else 0, TIMEOUT_SECONDS)
+    def consumer(self) -> contextlib.AbstractContextManager[object]:
+        return self.j.consumer(
+            "orders", intents=self._intents, stream="consume", start="beginning", on_uncertain="continue", retry=RETRY
+        )
+
+    def wait_for_consumer(self) -> None:
+        events = list(self.j.read("consume"))
+        self.j.wait_for_cursor("orders", events[-1].position if events else 0, TIMEOUT_SECONDS)
         for event in events:  # A consumer does not return to an effect that was uncertain when it passed.
-            record = j.record(event.op_id)
+            record = self.j.record(event.op_id)
             if record and record.phase in {"failed", "intent"}:
                 self._call(event.data.order)
 
-    def wait_for_jobs(self, busy: set[str], advance: Callable[[], object]) -> None:
-        """Call `advance` until each event has its job, and no job has a `busy` status."""
-        for handler, event_type in [("fulfil", None), ("forward", Chained), ("finish", Placed)]:  # Causes come first.
-            expected = len(list(self.app.journal.read(types=event_type))) if event_type else 0
-            while True:
-                statuses = [job.status for job in self.app.jobs(handler=handler)]
-                if len(statuses) >= expected and busy.isdisjoint(statuses):
-                    break
-                advance()
+    def fulfil(self) -> int:
+        """Take each order that a command has placed as far as it can go. Return the number that have stopped."""
+        streams = dict.fromkeys(event.stream for event in self.j.read(types=Placed))
+        return sum(not self._finish_stream(stream) for stream in streams)
 
     def decide(self) -> None:
-        """Act as an operator who checks each held call and each uncertain effect with the provider."""
-        for job in list(self.app.jobs(status="parked")):
-            if job.is_held:
-                self._answer_hold(job)
+        """Act as an operator who checks each uncertain effect with the provider."""
         delivered = self.provider.counts()
-        for record in list(self.app.journal.effects(phase="uncertain")):
+        for record in list(self.j.effects(phase="uncertain")):
             name = effect_name(record.key)
             if name in delivered:
                 choice = "accepted"
                 self._resolve(record, Accepted(name))
-            elif opposite(name) in delivered:
-                choice = "cancelled"
-                job_id = name.rpartition("-")[0]
-                if not Admin(self.app.journal).cancel("fulfil", job_id, actor="operator", reason="checked"):
-                    continue  # An earlier round has cancelled it.
             else:
                 choice = "not performed"
                 self._resolve(record, NotPerformed("not delivered"))
             append_line(self.provider.directory / "decisions", [name, record.reason or "interrupted", choice])
 
     def count_unfinished(self) -> int:
-        """Count the unfinished jobs and effects. Only a shipment or a refund may end without being accepted."""
-        jobs = [job for job in self.app.jobs() if job.status not in {"completed", "cancelled"}]
-        names = [effect_name(record.key) for record in self.app.journal.effects() if record.phase != "accepted"]
-        return len(jobs) + sum(opposite(name) is None for name in names)
+        """Count the effects that have neither succeeded nor been compensated."""
+        return sum(record.phase != "accepted" and record.reason != "handled" for record in self.j.effects())
 
-    def _answer_hold(self, job: JobInfo) -> None:
-        """Give one of the three answers, from the job's details and the provider's record."""
-        admin = Admin(self.app.journal)
-        hold = admin.job(job.handler, job.id).hold
-        if hold is None or hold.accepting == "resumes":  # It needs no answer any more.
-            return
-        assert job.key is not None
-        name = effect_name(job.key)
-        delivered = self.provider.counts()
-        if opposite(name) in delivered:
-            choice = "cancelled"
-            admin.cancel(job.handler, job.id, force=True, actor="operator", reason="checked")
-        elif name in delivered:
-            choice = "accepted"
-            assert admin.retry(job.handler, job.id, accept_changes=True, actor="operator", reason="checked"), hold
-        else:
-            choice = "as new"
-            admin.retry(job.handler, job.id, accept_changes="as-new", actor="operator", reason="checked")
-        append_line(self.provider.directory / "decisions", [name, "held", choice])
+    def _finish_stream(self, stream: str) -> bool:
+        """Run a stream's effects, one at a time so that a kill interrupts only one. Return whether all have settled."""
+        while True:
+            sequence = self.j.sequence(stream)
+            stop = self.j.recover(intents=self._fulfilment, stream=stream).stopped
+            if stop is None:
+                if self.j.sequence(stream) == sequence:  # Otherwise, a chain has added its second event.
+                    return True
+            elif self._is_uncertain(stop.key) or self.is_unconfirmed():
+                return False
+            else:
+                assert stop.reason != "conflict", stop
+
+    def _is_uncertain(self, key: Key | None) -> bool:
+        record = None if key is None else self.j.record(key)
+        return record is not None and record.phase == "uncertain"
+
+    def _fulfilment(self, event: Committed[Placed]) -> Iterator[Intent]:
+        order = event.data.order
+
+        def step(action: str, **options: Any) -> Intent:
+            effect = order.then(action)
+            self.provider.reach(effect, "kill-between")
+            key = effect.name if order.kind == "once" else event.effect_key(effect.name)
+            return self._intent(key, effect, **options)
+
+        yield step(order.action)
+        if order.route == "saga":
+            yield step("ship", permanent=SoldOutError, on_permanent_failure=lambda _: [step("refund")])
+        elif order.route == "chain" and order.action == "send":
+            follow_up = order.then("follow")
+            self.j.execute(place, follow_up, key=follow_up.name)
 
     def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
         resolve = partial(
-            Admin(self.app.journal).resolve,
+            Admin(self.j).resolve,
             record.key,
             outcome,
             expected_position=record.position,
@@ -261,40 +151,59 @@ class Service:
             resolve()
 
     def _intents(self, event: Committed[Queued]) -> list[Intent]:
-        return [self._intent(event.data.order)]
+        return [self._intent(event.op_id, event.data.order)]
 
-    def _intent(self, order: Order) -> Intent:
+    def _intent(self, key: Key, order: Order, **options: Any) -> Intent:
         return Intent(
-            order.name,
+            key,
             run=partial(self.provider.send, order),
             reconcile=(lambda: self.provider.look_up(order)) if order.kind in LOOKUP_KINDS else None,
             idempotent="forever" if order.kind == "idempotent" else False,
+            **options,
         )
 
     def _call(self, order: Order) -> None:
-        intent = self._intent(order)
+        intent = self._intent(order.name, order)
         with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed):  # The client retries later.
             if intent.idempotent:
-                self.app.journal.run_effect(intent.key, run=intent.run)
+                self.j.run_effect(intent.key, run=intent.run)
             else:
-                self.app.journal.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
+                self.j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
 
 
 def serve(location: str, directory: Path, orders: list[Order], *, has_operator: bool, has_workers: bool) -> int:
-    """Take the orders, do all work that can be done, and return the number of unfinished jobs and effects."""
+    """Take the orders, do all work that isn't left to workers, and return the number of unfinished effects."""
     logging.basicConfig(level="INFO", filename=directory / "service.log")
     service = Service(location, directory)
-    with contextlib.closing(service.app) as app:
-        restored = app.journal.restored()
-        is_held = restored is not None and not restored.confirmed_at
+    with service.j:
+        is_unconfirmed = service.is_unconfirmed()
         if has_operator:
             service.decide()
         for order in orders:
             service.request(order)
-        while not service.recover() and not is_held:
+        while not service.recover() and not is_unconfirmed:
             continue  # The provider refuses only once for each planted fault.
-        busy = {"pending", "running"} if is_held else {"pending", "running", "waiting"}
-        service.wait_for_jobs(busy, partial(time.sleep, POLL_SECONDS) if has_workers else app.recover)
-        if not is_held:
-            service.consume()
+        if not has_workers:
+            service.fulfil()
+        if not is_unconfirmed:
+            with contextlib.nullcontext() if has_workers else service.consumer():
+                service.wait_for_consumer()
         return service.count_unfinished()
+
+
+def work(location: str, directory: Path, number: int) -> None:
+    """Run the consumer until the process is killed, and fulfil the orders whenever the parent asks."""
+    logging.basicConfig(level="INFO", filename=directory / f"worker-{number}.log")
+    service = Service(location, directory)
+
+    def try_to_fulfil() -> bool:
+        try:
+            send_to_parent(service.fulfil())
+        except JournalUnavailableError:  # A failover has broken a connection.
+            return False
+        return True
+
+    with service.consumer():
+        send_to_parent("started")
+        while receive_from_parent():
+            wait_until(try_to_fulfil)

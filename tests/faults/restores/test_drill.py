@@ -42,7 +42,7 @@ def check(result: Result, *, has_logs: bool) -> None:
     assert result.violations(has_logs=has_logs) == []
     assert any(fault in KILLS for _, fault in result.faults)
     idempotent = {each.name for each in result.effects if each.kind == "idempotent"}
-    assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"held"}
+    assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"refused"}
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_restores_without_logs_protect_only_idempotent_effects_and_lookups(
 
     check(result, has_logs=False)
     # So the drill with logs fails if the confirmation ignores them.
-    assert {order.kind for _, order in result.violations(has_logs=True)} >= {"blind", "random"}
+    assert {order.kind for _, order in result.violations(has_logs=True)} >= {"blind", "once"}
 
 
 def test_drill_fails_without_the_window(new_drill: NewDrill) -> None:
@@ -72,7 +72,7 @@ def test_drill_fails_without_the_window(new_drill: NewDrill) -> None:
     assert {order.kind for _, order in result.violations(has_logs=False)} >= {"key", "name"}
 
 
-def test_failovers_with_the_default_logs_of_two_workers_repeat_nothing(
+def test_failovers_with_the_logs_of_two_workers_repeat_nothing(
     processes: Processes, tmp_path: Path, new_cluster: Callable[..., Cluster]
 ) -> None:
     with ExitStack() as stack:

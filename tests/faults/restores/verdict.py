@@ -49,9 +49,13 @@ class Result:
 
     def _is_known_limit(self, harm: str, effect: Order, *, has_logs: bool) -> bool:
         if harm == "repeated":
-            return not has_logs and effect.kind in {*BLIND_KINDS, "random"}
+            return not has_logs and effect.kind in BLIND_KINDS
+        # If a kill loses the line of a declined shipment, the logs show only that the shipment has started.
+        lacks_line = effect.action == "ship" and [effect.name, "kill-unlogged"] in self.faults
+        if harm == "contradicted":
+            return lacks_line
         if harm == "lost":
             # After a crash, a lookup that is too broad loses an effect even without a restore.
             was_killed = any([name, "kill-before"] in self.faults for name in (effect.name, opposite(effect.name)))
-            return effect.kind == "customer" and (was_killed or not has_logs)
+            return effect.kind == "customer" and (was_killed or lacks_line or not has_logs)
         return False

@@ -15,7 +15,7 @@ TMPFS = Path("/dev/shm")
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.restores.enumeration", description=__doc__)
     parser.add_argument("--length", type=int, default=4, help="the greatest number of steps")
-    parser.add_argument("--kind", default="*", help="a pattern for ROUTE/GUARANTEE/LOOKUP, such as 'job/*/broad'")
+    parser.add_argument("--kind", default="*", help="a pattern for ROUTE/GUARANTEE/LOOKUP, such as 'saga/*/broad'")
     options = parser.parse_args()
     kinds = [kind for kind in KINDS if fnmatch.fnmatch(str(kind), options.kind)]
     if not kinds:

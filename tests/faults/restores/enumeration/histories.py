@@ -12,7 +12,13 @@ from tests.faults.restores.enumeration.shop import ROUTES, Kind, Shop
 History = tuple[str, ...]
 """Each step is the `Answer` to a call, or one of `ACTIONS`."""
 
-KINDS = [Kind(route, guarantee, lookup) for route in ROUTES for guarantee in LOOKUPS for lookup in LOOKUPS[guarantee]]
+KINDS = [
+    Kind(route, guarantee, lookup)
+    for route in ROUTES
+    for guarantee in LOOKUPS
+    for lookup in LOOKUPS[guarantee]
+    if route != "direct" or guarantee == "plain" or lookup == "none"  # `run_effect` doesn't take a lookup.
+]
 ACTIONS = {
     "back-up": Shop.back_up,
     "restore": Shop.restore,
@@ -21,7 +27,7 @@ ACTIONS = {
     "change": Shop.change,
 }
 VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed")
-LIMITS = ("misled", "resend-failed", "refused-unused")
+LIMITS = ("misled", "refused-unused")
 ROUNDS_MAX = 6
 
 
@@ -139,6 +145,4 @@ def _judge(shop: Shop, history: History, *, has_finished: bool) -> str:
     # Even without a restore, the journal believes a lookup's result for an attempt whose outcome is unknown.
     if shop.kind.lookup == "broad" and Answer.LOSE_REQUEST in provider.requests:
         return "misled"
-    # After `on_uncertain="continue"`, an operator's resend makes only one attempt.
-    has_resend_failed = shop.has_resent and provider.requests[-1:] in ([Answer.DECLINE], [Answer.DO_NOTHING])
-    return "resend-failed" if has_resend_failed else "lost"
+    return "lost"

@@ -8,7 +8,7 @@ from journal.testing import ManualClock
 LOOKUPS = {
     "plain": ("none", "queryable", "authoritative", "broad"),
     "idempotent": ("none", "broad"),
-    "expiring": ("queryable", "authoritative"),
+    "expiring": ("none", "queryable", "authoritative"),
 }
 """The lookups for each guarantee. The provider ignores a repeated key never, always, or for `WINDOW_SECONDS`."""
 WINDOW_SECONDS = 150

@@ -3,11 +3,12 @@
 import contextlib
 import itertools
 import logging
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import journal
-from journal import Accepted, App, Intent, NotPerformed, Retry, current_attempt
+from journal import Accepted, Intent, NotPerformed, current_attempt
 from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUncertainError, EffectUnresolvedError
 from journal.testing import ManualClock
@@ -17,15 +18,14 @@ from tests.support.restores import confirm_despite_gaps
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
 _IDEMPOTENT: dict[str, Any] = {"plain": False, "idempotent": "forever", "expiring": WINDOW_SECONDS}
-_LENIENT = {"on_uncertain": "continue", "on_exhausted": "raise", "retry": Retry(attempts=2, jitter=False)}
-_ONCE = {"once_per": lambda order: order}
-ROUTES: dict[str, dict[str, Any]] = {
-    "job": {},
-    "lenient-job": _LENIENT | _ONCE,
-    "direct": _ONCE,
-    "intent": {},
-}
-"""The ways to call the effect, and its options for each."""
+
+
+ROUTES = ("saga", "consumer", "direct", "intent")
+"""The ways to call the effect.
+
+A `saga` refunds with `on_permanent_failure`. A `consumer` continues past an uncertain shipment, which the operator may
+resend. A `direct` call uses `effect` or `run_effect`. A plain `intent` is never declined, but its order can change.
+"""
 
 
 class Kind(NamedTuple):
@@ -44,7 +44,6 @@ class Shop:
         self.kind = kind
         self.is_confirmed = True
         self.has_finished = False
-        self.has_resent = False
         self.has_called_early = False  # The shipment was sent or looked up before a confirmation.
         self.address = "home"
         self.shipped_to: set[str] = set()  # the addresses of all requests, whatever has become of them
@@ -58,10 +57,8 @@ class Shop:
         self._log = directory / "shop.log"
         logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other histories
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self._log))))
-        self._app = App(next(self._paths), grace=0, concurrency=1, clock=self._clock, logger=logger)
-        stack.callback(self._app.close)
-        self._declare()
-        self.j = self._app.journal
+        self._open = partial(journal.open, grace=0, clock=self._clock, logger=logger)
+        self.j = stack.enter_context(self._open(next(self._paths)))
         self.j.append("shop", "opened", op_id="opened")  # This gives the backup a time, and the log a line.
         self.back_up()
 
@@ -87,7 +84,8 @@ class Shop:
         self._clock.advance(1)
         location = next(self._paths)
         journal.restore(self._backup, location, clock=self._clock)
-        self._stack.enter_context(self._app.override(location))
+        self.j.close()
+        self.j = self._stack.enter_context(self._open(location))
         self.is_confirmed = False
 
     def confirm(self) -> None:
@@ -95,90 +93,54 @@ class Shop:
         self.is_confirmed = True
 
     def needs_operator(self) -> bool:
-        return any(self.j.effects(phase="uncertain")) or any(self._app.jobs(status="parked"))
+        return any(self.j.effects(phase="uncertain"))
 
     def decide(self) -> None:
-        """Answer from the provider's ledger, and retry a job that is parked for another reason."""
+        """Resolve the uncertain shipment from the provider's ledger."""
         self.decisions += 1
-        admin = Admin(self.j)
-        if any(job.is_held for job in self._app.jobs()):
-            self._answer_hold(admin)
-            return
         if self.provider.is_refunded:  # `NotPerformed` would ship the order.
-            for job in list(self._app.jobs(status="parked")):
-                admin.cancel(job.handler, job.id, actor="operator", reason="refunded")
             return
-        has_continued = any(self._app.jobs(status="completed"))
-        for record in list(self.j.effects(phase="uncertain")):
-            self.has_resent = has_continued and not self.provider.shipments
-            admin.resolve(
-                record.key,
-                Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
-                resend=self.has_resent,
-                expected_position=record.position,
-                actor="operator",
-                reason="checked",
-            )
-        for job in list(self._app.jobs(status="parked")):
-            admin.retry(job.handler, job.id, actor="operator", reason="the provider is back")
-
-    def _answer_hold(self, admin: Admin) -> None:
-        """Give one of the three answers, from the job's details and the provider's ledger."""
-        hold = admin.job("fulfil", ORDER).hold
-        assert hold is not None
-        has_done_opposite = self.provider.is_refunded if hold.call.name == "ship" else self.provider.shipments > 0
-        if has_done_opposite:
-            admin.cancel("fulfil", ORDER, force=True, actor="operator", reason="the order has taken the other path")
-        elif hold.accepting == "stays-parked":
-            admin.retry("fulfil", ORDER, accept_changes="as-new", actor="operator", reason="not in the ledger")
-        else:
-            admin.retry("fulfil", ORDER, accept_changes=True, actor="operator", reason="it is the logged call")
-
-    def _declare(self) -> None:
-        app = self._app
-
-        @app.effect(idempotent=_IDEMPOTENT[self.kind.guarantee], permanent=DeclinedError, **ROUTES[self.kind.route])
-        def ship(order: str) -> str:
-            return self._send()
-
-        if self.kind.lookup != "none":
-            ship.reconcile(self._look_up)
-
-        @app.effect(idempotent="forever")
-        def refund() -> None:
-            self.provider.refund()
-
-        @app.handler
-        def fulfil(order: str) -> None:
-            try:
-                ship(order)
-            except EffectFailedError:
-                refund()
-
-        self._ship = ship
-        self._fulfil = fulfil
+        Admin(self.j).resolve(
+            ORDER,
+            Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
+            resend=self.kind.route == "consumer" and not self.provider.shipments,
+            actor="operator",
+            reason="checked",
+        )
 
     def _request(self) -> bool:
-        if self.kind.route == "intent":
-            self.address = next((event.data for event in self.j.read("orders")), self.address)
-            self.j.append("orders", self.address, op_id=ORDER)
-            stop = self.j.recover(intents=self._intents, stream="orders").stopped
-            self.is_refused = stop is not None and stop.reason == "conflict"
-            return stop is None or self.is_refused
+        """Take the order, and return whether its work has ended."""
         if self.kind.route == "direct":
             return self._call_directly()
-        job = self._fulfil.submit(ORDER, id=ORDER)
-        self._app.recover()
-        return job.info().status in {"completed", "cancelled"}
+        self.address = next((event.data for event in self.j.read("orders")), self.address)
+        self.j.append("orders", self.address, op_id=ORDER)
+        if self.kind.route == "consumer":
+            self.j.recover("orders", intents=self._intents, stream="orders", start="beginning", on_uncertain="continue")
+            return self._act_on_result()
+        stop = self.j.recover(intents=self._intents, stream="orders").stopped
+        self.is_refused = stop is not None and stop.reason == "conflict"
+        return stop is None or self.is_refused
 
     def _call_directly(self) -> bool:
-        try:
-            self._ship(ORDER)
-        except EffectFailedError:
-            self.provider.refund()
-        except (EffectUncertainError, EffectUnresolvedError, NotPerformed, TimeoutError):
+        lookup = None if self.kind.lookup == "none" else self._look_up
+        with contextlib.suppress(
+            EffectFailedError, EffectUncertainError, EffectUnresolvedError, NotPerformed, TimeoutError, DeclinedError
+        ):
+            if idempotent := _IDEMPOTENT[self.kind.guarantee]:
+                self.j.run_effect(ORDER, self._send, idempotent=idempotent, permanent=DeclinedError)
+            else:
+                self.j.effect(ORDER, run=self._send, reconcile=lookup, permanent=DeclinedError)
+        return self._act_on_result()
+
+    def _act_on_result(self) -> bool:
+        """Refund the order if its shipment has failed permanently. Return whether the shipment has an outcome."""
+        record = self.j.record(ORDER)
+        if record is None:
             return False
-        return True
+        if record.reason == "permanent":
+            self.provider.refund()
+            return True
+        return record.phase == "accepted"
 
     def _intents(self, _event: object) -> list[Intent]:
         intent = Intent(
@@ -186,8 +148,13 @@ class Shop:
             run=self._send,
             reconcile=None if self.kind.lookup == "none" else self._look_up,
             idempotent=_IDEMPOTENT[self.kind.guarantee],
+            permanent=() if self.kind.route == "intent" else DeclinedError,
+            on_permanent_failure=self._refund if self.kind.route == "saga" else None,
         )
         return [intent]
+
+    def _refund(self, _error: EffectFailedError) -> list[Intent]:
+        return [Intent("refund", run=self.provider.refund, idempotent="forever")]
 
     def _send(self) -> str:
         self._note_call()

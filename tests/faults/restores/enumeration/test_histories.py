@@ -24,10 +24,10 @@ def test_declined_retry_of_an_attempt_in_the_backup_is_not_shipped(kind: Kind, t
 
 
 @pytest.mark.parametrize("guarantee", ["plain", "expiring"])
-def test_interrupted_attempt_in_the_backup_is_not_shipped_after_its_job_gave_up(guarantee: str, tmp_path: Path) -> None:
-    history = ("lose-request", "back-up", "do-nothing", "restore")
+def test_interrupted_attempt_in_the_backup_is_not_shipped_after_a_refund(guarantee: str, tmp_path: Path) -> None:
+    history = ("lose-request", "back-up", "decline", "restore")
 
-    assert run(Kind("lenient-job", guarantee, "authoritative"), history, tmp_path).verdict == "right"
+    assert run(Kind("saga", guarantee, "authoritative"), history, tmp_path).verdict == "right"
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.route == "intent"], ids=str)
