@@ -41,15 +41,6 @@ SAME_IN_BOTH_APIS = (
 
 SAME_ON_BOTH_STORES = (
     # These concern arguments, encodings and the application's functions, which a store does not see.
-    "app/jobs/test_asyncio_timers.py",
-    "app/jobs/test_branches.py",
-    "app/jobs/test_cancelled_tasks.py",
-    "app/jobs/test_identity.py",
-    "app/jobs/test_interleavings.py",
-    "app/jobs/test_replay.py",
-    "app/test_declarations.py",
-    "app/test_mistakes.py",
-    "app/test_wrapped_functions.py",
     "effects/test_async_reconcile.py",
     "effects/test_reconcile.py",
     "effects/test_requests.py",
@@ -60,13 +51,7 @@ SAME_ON_BOTH_STORES = (
     "test_durations.py",
     "test_values.py",
     # The core or the drivers decide these. Other files make the same reads and writes on PostgreSQL.
-    "app/jobs/test_advice.py",
-    "app/jobs/test_deployments.py",
-    "app/jobs/test_failures.py",
-    "app/jobs/test_schedules.py",
-    "app/jobs/test_time_limits.py",
-    "app/test_effects.py",
-    "app/test_page_boundaries.py",
+    "admin/test_page_boundaries.py",
     "effects/test_history_effects.py",
     "effects/test_keys.py",
     "effects/test_late_requests.py",
@@ -94,7 +79,6 @@ ASYNC_DIFFERS_ON_POSTGRES = (
 
 ASYNC_HAS_MIRROR = (
     # Between them, these append, replace, rewrite and delete every kind of row. `--mirror` adds all other tests.
-    "app/test_jobs.py",
     "effects/test_step.py",
     "log/test_tags.py",
     "maintenance/",
@@ -163,7 +147,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 def is_async_variant(item: pytest.Item) -> bool:
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    return "async" in (parameters.get("facade"), parameters.get("deploy"))
+    return parameters.get("facade") == "async"
 
 
 def repeats_other_variants(item: pytest.Item) -> bool:

@@ -1,5 +1,6 @@
 """A service while its mirror is unavailable, and after it has returned or was stopped."""
 
+import errno
 import subprocess
 import sys
 from collections.abc import Callable
@@ -11,9 +12,10 @@ import pytest
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry
 from journal._core.log.cursors import read_row
+from journal._support import files
 from journal.errors import JournalUnavailableError
 from tests.support import cli
-from tests.support.journals import phases
+from tests.support.journals import leave_open, phases
 from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import wait_until
 from tests.support.volumes import Volume
@@ -180,3 +182,50 @@ def test_projection_outlasts_an_outage(j: Journal, mirror: Volume, logger: Recor
 
     assert applied == [0, 1, 2]
     assert logger.named("consumer_stuck") == []
+
+
+def test_recover_raises_during_an_outage_and_continues_afterwards(j: Journal, mirror: Volume) -> None:
+    send = Stub(mirror.unmount)
+    intents = Stub([Intent("mail", send, idempotent=False)])
+    event = j.append("orders", {}, op_id="1")
+
+    for _ in range(3):
+        with pytest.raises(JournalUnavailableError):
+            j.recover("mailer", intents=intents, start="beginning")
+    mirror.mount()
+    j.recover("mailer", intents=intents)
+
+    assert (j.cursor("mailer"), send.count) == (event.position, 1)
+
+
+def test_effect_runs_once_if_the_mirror_cannot_withdraw_its_intent(j: Journal) -> None:
+    """The disk fails while it flushes the intent, which it still has when it returns."""
+    send = Stub("m-1")
+
+    def fail_from_now_on(_: int) -> None:
+        error = OSError(errno.EIO, "Input/output error")
+        disk.setattr(files, "write_all", Stub(error))
+        raise error
+
+    with pytest.MonkeyPatch.context() as disk:
+        disk.setattr(files, "flush_data", fail_from_now_on)
+        with pytest.raises(JournalUnavailableError) as caught:
+            j.effect("mail", run=send)
+
+    assert caught.value.may_have_committed
+    assert j.effect("mail", run=send) == Accepted("m-1", "run")
+    assert phases(j, "mail") == ["intent", "failed", "intent", "accepted"]
+    assert send.count == 1
+
+
+def test_lookup_whose_answer_cannot_be_stored_is_repeated(j: Journal, mirror: Volume) -> None:
+    send = unused()
+    leave_open(j, "mail")
+    mirror.unmount()
+
+    with pytest.raises((JournalUnavailableError, EffectUnresolvedError)):
+        j.effect("mail", run=send, reconcile=lambda: "m-1")
+    mirror.mount()
+
+    assert j.effect("mail", run=send, reconcile=lambda: "m-1") == Accepted("m-1", "reconcile")
+    assert send.count == 0

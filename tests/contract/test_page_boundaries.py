@@ -259,3 +259,25 @@ def test_repeated_move_clears_every_row_of_the_first(tmp_path: Path, monkeypatch
 
     with journal.open(target) as j:
         assert list(j.cursors()) == []
+
+
+def test_reader_is_behind_if_an_event_follows_pages_of_other_records(j: Journal) -> None:
+    j.save_cursor("reader", 0)
+    for name in NAMES:
+        j.step(name, lambda: 1)
+    event = j.append("orders", "placed", op_id="unread")
+
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("reader", event.position, timeout=0)
+
+
+def test_events_are_forgotten_although_each_is_too_large_for_a_batch(
+    j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.removal.deletion.WEIGHT_MAX", 0)
+    place_orders(j)
+    for event in list(j.read()):
+        accept(j, event.effect_key("mail"))
+
+    assert forget_orders(j, clock) == len(NAMES)
+    assert list(j.effects()) == []

@@ -101,3 +101,12 @@ def test_envelopes_in_a_compacted_state_keep_their_stored_form(tmp_path: Path, c
     with journal.open(tmp_path, events=str, state=replace(blog, version=2, upgrade=upgrade)) as j:
         j.load("blog")
     assert stored_posts == [{"operation": "old", "sequence": 1, "op_id": "1", "actor": "", "at": 9}]
+
+
+@pytest.mark.parametrize("metadata, extra", [({}, []), ({"tenant": "a"}, [{"tenant": "a"}])])
+def test_event_in_a_result_keeps_its_stored_form(metadata: dict[str, str], extra: list[Any]) -> None:
+    event = replace(EVENT, metadata=metadata)
+
+    with journal.open(":memory:") as j:
+        assert j.step("latest", lambda: event, returns=Committed) == event
+        assert j.step_result("latest") == journal.Found(["orders", 1, 3, "1", "ann", 9, 5, False, 1, *extra])

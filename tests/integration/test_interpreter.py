@@ -32,18 +32,10 @@ WITHOUT_IMPORTS = """
 import asyncio, logging, sys
 import journal
 
-app, open_async = journal.App("app"), journal.open_async
+open_async = journal.open_async
 import lmdb._envid
 journal.open(":memory:").close()
 sys.meta_path.clear()  # Every further import fails, as it can after a deployment or without a free file descriptor.
-
-@app.effect(idempotent="forever")
-def send(order: int) -> str:
-    return "sent"
-
-@app.handler
-def ship(order: int) -> str:
-    return send(order)
 
 async def mail():
     async with open_async("j") as j:
@@ -52,10 +44,9 @@ async def mail():
 logging.basicConfig(level=logging.INFO, stream=sys.stdout)
 with journal.open("j") as j:
     j.effect("sync", run=lambda: "sent", reconcile=lambda: None)
+    with j.consumer("mail", intents=lambda _: [journal.Intent("consumer", lambda: "sent")], concurrency=2):
+        j.wait_for_cursor("mail", j.append("orders", 1, op_id="1").position)
 asyncio.run(mail())
-ship.submit(1, id="1")
-app.recover()
-app.close()
 """
 
 OPTIMIZED = """

@@ -11,8 +11,6 @@ import pytest
 import recovery
 
 ACTING_SCRIPT = "print('refunded every order')\n"
-# Like the installed `journal` command, this starts without the current directory on the path.
-COMMAND = ("-P", "-c", "from journal.cli import main; main()")
 
 
 def python(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -24,11 +22,7 @@ def advice_for(path: Path) -> str:
 
 
 @pytest.mark.parametrize("file, named", [("recovery.py", "recovery.py"), ("recovery/__init__.py", "recovery")])
-@pytest.mark.parametrize(
-    "arguments",
-    [("-c", "import journal"), ("-m", "journal", "--help"), (*COMMAND, "worker", "recovery:app")],
-    ids=["import", "module", "worker"],
-)
+@pytest.mark.parametrize("arguments", [("-c", "import journal"), ("-m", "journal", "--help")], ids=["import", "module"])
 def test_own_recovery_is_named_and_not_run(tmp_path: Path, arguments: tuple[str, ...], file: str, named: str) -> None:
     (tmp_path / file).parent.mkdir(exist_ok=True)
     (tmp_path / file).write_text(ACTING_SCRIPT)
@@ -50,23 +44,12 @@ def test_own_recovery_that_imports_journal_is_named_and_runs_once(tmp_path: Path
     assert done.stdout == "refunded every order\n"
 
 
-def test_command_only_warns_of_a_script_that_the_app_does_not_import(tmp_path: Path) -> None:
-    (tmp_path / "recovery.py").write_text(ACTING_SCRIPT)
-    (tmp_path / "shop.py").write_text("import journal; journal.open('j').close(); app = journal.App('j')")
-
-    done = python(tmp_path, *COMMAND, "check", "shop:app")
-
-    assert done.returncode == 0
-    assert advice_for(tmp_path / "recovery.py") in done.stderr
-
-
 def test_directory_that_is_not_a_package_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "recovery").mkdir()
     (tmp_path / "recovery" / "refund.py").write_text(ACTING_SCRIPT)
-    (tmp_path / "shop.py").write_text("import journal; journal.open('j').close(); app = journal.App('j')")
+    (tmp_path / "shop.py").write_text("import journal; journal.open('j').close()")
 
     assert python(tmp_path, "shop.py").returncode == 0
-    assert python(tmp_path, *COMMAND, "check", "shop:app").returncode == 0
 
 
 @pytest.mark.parametrize("entry", ["packages", "packages.zip"])

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App, AsyncJournal, EffectUnresolvedError
+from journal import AsyncJournal, EffectUnresolvedError
 from journal.errors import JournalUnavailableError
 from tests.support.threads import TIMEOUT_SECONDS, wait_for
 
@@ -75,21 +75,13 @@ def test_reads_that_wait_for_a_thread_give_up_together_in_an_outage(
     assert len(attempts) <= 8  # one for each thread
 
 
-def test_first_calls_of_an_app_share_a_few_threads(tmp_path: Path, threads: set[threading.Thread]) -> None:
-    app = App(tmp_path / "journal")
-
-    @app.handler
-    def greet(name: str) -> None: ...
-
-    async def list_jobs() -> list[Any]:
-        return [job async for job in app.jobs_async(status="parked")]
-
+def test_gathered_appends_and_listings_share_a_few_threads(tmp_path: Path, threads: set[threading.Thread]) -> None:
     async def main() -> None:
-        await asyncio.gather(*[greet.submit_async("Ann", id=str(number)) for number in range(CALLS)])
-        await asyncio.gather(*[list_jobs() for _ in range(CALLS)])
+        async with journal.open_async(tmp_path / "journal") as j:
+            await asyncio.gather(*[j.append("names", "Ann", op_id=str(number)) for number in range(CALLS)])
+            await asyncio.gather(*[list_effects(j) for _ in range(CALLS)])
 
-    with contextlib.closing(app):
-        asyncio.run(main())
+    asyncio.run(main())
 
     assert len(threads) <= OTHER_THREADS
 

@@ -12,6 +12,10 @@ class Boom(Exception):
     """An error from user code that leaves the outcome of an effect unknown."""
 
 
+class Crash(BaseException):
+    """Interrupts a call as the death of its process would."""
+
+
 class Clock:
     """A clock that advances only on request."""
 

@@ -28,3 +28,8 @@ def test_uncertain_has_no_truth_value() -> None:
 
 def test_cursor_formats_as_a_number() -> None:
     assert (f"{Cursor(3)}", repr(Cursor(3))) == ("3", "Cursor(3)")
+
+
+def test_event_shows_its_data_under_the_public_name() -> None:
+    assert repr(COMMITTED).startswith("Committed(stream='orders', sequence=1, position=5, op_id='7', ")
+    assert "data=None" in repr(COMMITTED)

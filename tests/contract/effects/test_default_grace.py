@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, App, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry, Uncertain
+from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry, Uncertain
 from tests.contract.conftest import Facade
 from tests.support.cli import json_logger
 from tests.support.journals import leave_open
@@ -184,7 +184,6 @@ def test_consumer_wakes_when_the_period_ends_and_is_not_stuck(open_default: Open
     assert (run.count, log.named("consumer_stuck")) == (2, [])
 
 
-@pytest.mark.parametrize("create", [journal.open, App])
-def test_none_is_refused_as_the_default_period(create: Any) -> None:
+def test_none_is_refused_as_the_default_period() -> None:
     with pytest.raises(TypeError, match="grace must be"):
-        create(":memory:", grace=None)
+        journal.open(":memory:", grace=None)

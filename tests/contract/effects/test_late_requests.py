@@ -19,9 +19,8 @@ from journal import (
     current_attempt,
 )
 from journal.errors import EffectInFlightError
-from tests.support.apps import Crash
 from tests.support.journals import leave_open, phases
-from tests.support.stubs import START, Boom, Clock, LogLine, RecordingLogger, Stub, unused
+from tests.support.stubs import START, Boom, Clock, Crash, LogLine, RecordingLogger, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 SECOND = 10**9

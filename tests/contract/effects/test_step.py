@@ -1,17 +1,17 @@
 """Tests for `step`."""
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from journal import Accepted, Journal, NotPerformed
 from journal.errors import EffectInFlightError
-from tests.support.apps import Crash
 from tests.support.journals import accept, wait_for_waiters
 from tests.support.peer import Peer
 from tests.support.provider import FileProvider
-from tests.support.stubs import Boom, Stub, unused
+from tests.support.stubs import Boom, Crash, Stub, raising, unused
 from tests.support.threads import BackgroundCall, BlockingStub, start_together
 
 
@@ -160,3 +160,12 @@ def test_waiting_caller_runs_the_step_if_the_first_is_interrupted(j: Journal) ->
 
     assert isinstance(first.error(), Crash)
     assert second.result() == "second"
+
+
+@pytest.mark.parametrize("hook", [None, raising(NotImplementedError())], ids=["no hooks", "hooks"])
+def test_path_is_stored_although_the_hooks_do_not_support_it(open_journal: Callable[..., Journal], hook: Any) -> None:
+    j = open_journal(enc_hook=hook, dec_hook=hook)
+
+    j.step("convert", lambda: Path("a.pdf"), returns=Path)
+
+    assert j.step("convert", unused(), returns=Path) == Path("a.pdf")

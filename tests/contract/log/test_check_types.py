@@ -301,3 +301,100 @@ def test_full_journal_opens(open_journal: Open, caplog: pytest.LogCaptureFixture
     open_journal(events=large, **size)
 
     assert "types_not_recorded" in caplog.text
+
+
+def typed_dict(name: str, **fields: Any) -> Any:
+    declare: Any = TypedDict
+    return declare(name, fields, total=False)
+
+
+def cart(line: Any, model: Any = pydantic_model) -> Any:
+    return model("Cart", lines=(list[line] | None, None))
+
+
+Terms = typed_dict("Terms", kind=Literal["a"], discount=int)
+NewTerms = typed_dict("NewTerms", kind=Literal["a"], rebate=int)
+Line = pydantic_model("Line", cents=int, discount=(int, 0))
+NewLine = pydantic_model("NewLine", cents=int, rebate=int)
+
+
+@pytest.mark.parametrize(
+    "old, new",
+    [
+        (cart(Terms, dataclass), cart(Terms | NewTerms, dataclass)),
+        (cart(Line), cart(Line | NewLine)),
+    ],
+)
+def test_rename_by_a_union_without_stored_names_is_refused(deploy: Deploy, old: Any, new: Any) -> None:
+    deploy(old, {})
+
+    with refused("would read as (Terms|Line), loses 'discount'.* and gains 'rebate'"):
+        deploy(new)
+    deploy(new, check_types="warn")
+    deploy(old)
+    deploy(new)
+
+
+@pytest.mark.parametrize(
+    "old, new",
+    [
+        pytest.param(
+            cart(Terms, dataclass),
+            cart(Terms | typed_dict("Gift", kind=Literal["b"], to=str), dataclass),
+            id="discriminator",
+        ),
+        pytest.param(cart(Terms, dataclass), cart(Terms | list[NewTerms], dataclass), id="list"),  # type: ignore[valid-type]  # declared at run time
+        pytest.param(cart(Line), cart(Line | list[NewLine] | tuple[int, ...]), id="nested list"),  # type: ignore[valid-type]  # declared at run time
+        pytest.param(cart(Line), cart(Line | pydantic_model("Gift", to=str)), id="missing required field"),
+        pytest.param(cart(Line), cart(Line | pydantic_model("Noted", __base__=Line, note=str)), id="added field"),
+        pytest.param(cart(Line, dataclass), cart(Line | NewLine, dataclass), id="stored name"),
+        pytest.param(
+            cart(Line | NewLine), cart(Line | pydantic_model("Item", cents=int, rebate=int)), id="renamed class"
+        ),
+    ],
+)
+def test_union_can_gain_a_class_that_renames_no_field(deploy: Deploy, old: Any, new: Any) -> None:
+    deploy(old, {})
+
+    deploy(new)
+
+
+def test_sole_class_that_rejects_unknown_fields_can_be_joined_by_a_similar_type(deploy: Deploy) -> None:
+    deploy(struct("Paid", cents=int, forbid_unknown_fields=True), {"cents": 5})
+    paid = struct("Paid", tag="paid", cents=int)
+    refunded = struct("Refunded", tag="refunded", cents=int)
+
+    deploy(paid | refunded, upcast={None: lambda old: paid(**old)})
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+@pytest.mark.parametrize("was_always_stored", [False, True])
+def test_changed_default_is_reported_if_an_event_relies_on_it(
+    deploy: Deploy, open_journal: Open, model: Any, was_always_stored: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    def paid(**currency: Any) -> Any:
+        return model("Paid", price=model("Price", cents=int, **currency))
+
+    if not was_always_stored:
+        deploy(paid(), {"price": {"cents": 5}})
+    deploy(paid(currency=(str, "EUR")), {"price": {"cents": 5}})
+    in_dollars = paid(currency=(str, "USD"))
+
+    with open_journal(events=in_dollars, readonly=True) as j:
+        assert [finding.kind for finding in j.verify(deep=True)] == ([] if was_always_stored else ["default"])
+    deploy(in_dollars)
+    assert ("the default of Price.currency has changed" in caplog.text) != was_always_stored
+
+
+def test_changed_default_of_an_omitted_field_is_reported(
+    deploy: Deploy, open_journal: Open, caplog: pytest.LogCaptureFixture
+) -> None:
+    def paid(currency: str) -> Any:
+        return msgspec.defstruct("Paid", [("currency", str, currency)], omit_defaults=True)
+
+    deploy(paid("EUR"), {})
+
+    with open_journal(events=paid("USD"), readonly=True) as j:
+        assert [finding.kind for finding in j.verify(deep=True)] == ["default"]
+    deploy(paid("USD"))
+    assert "type_changed" in caplog.text

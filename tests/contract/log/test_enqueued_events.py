@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -121,3 +121,17 @@ def test_events_that_always_read_the_same_are_admitted(open_journal: Open, path:
 
     assert j.outbox() == []
     assert j.sequence("order-1") == len(CORRECT_FIELDS)
+
+
+@pytest.mark.parametrize("model", LIBRARIES)
+def test_event_that_omits_a_random_default_is_refused(open_journal: Open, path: Any, model: Any) -> None:
+    given_id = uuid4()
+    enqueue(path, {}, {"id": str(given_id)})
+    j = open_journal(events=model("Refund", id=(UUID, factory(model, uuid4))))
+
+    j.drain()
+
+    assert [event.data.id for event in j.read()] == [given_id]
+    (refused,) = j.outbox()
+    assert "$.id" in str(refused.reason)
+    assert "validate_default" not in str(refused.reason)

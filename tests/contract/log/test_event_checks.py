@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field, make_dataclass
 from datetime import timedelta
+from pathlib import Path
 from typing import Annotated, Any, TypedDict
 from uuid import UUID, uuid4
 
@@ -10,6 +11,7 @@ import msgspec
 import pydantic
 import pytest
 
+import journal
 from journal import Journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
 from journal._store import Write, scan_all
@@ -241,3 +243,43 @@ def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(
     j.cancel_timers("bob", op_id="cancellation")
 
     assert list(findings) == []
+
+
+def test_snapshots_of_a_changed_reducer_are_reported_until_its_version_is_increased(path: Path) -> None:
+    def release(fee: int, version: int = 1) -> journal.Journal:
+        balance = journal.Reducer(int, lambda total, cents: total + cents - fee, int, snapshot_every=1, version=version)
+        return journal.open(path, state=balance)
+
+    with release(fee=0) as j:
+        j.append("ann", 10, op_id="1")
+
+    with release(fee=1) as j:
+        (finding,) = j.verify(deep=True)
+        assert "increase the reducer's version" in finding.problem
+    with release(fee=1, version=2) as j:
+        assert list(j.verify(deep=True)) == []
+
+
+def test_each_compacted_stream_that_cannot_be_loaded_is_reported(path: Path) -> None:
+    def release(**options: Any) -> journal.Journal:
+        return journal.open(path, state=journal.Reducer(int, lambda total, cents: total + 100 // cents, int, **options))
+
+    def compact(j: journal.Journal, stream: str) -> None:
+        j.compact(stream, j.append(stream, 10, op_id="1").position)
+
+    def unloadable(**options: Any) -> list[str]:
+        with release(**options) as j:
+            problems = [finding.problem for finding in j.verify(deep=True)]
+            return [name for name in j.streams() for problem in problems if repr(name) in problem]
+
+    with release() as j:
+        for stream in ("erased", "healthy", "rejected"):
+            compact(j, stream)
+        Admin(j).erase_stream("erased", actor="eve", reason="requested")
+    with journal.open(path) as j:
+        compact(j, "unsaved")
+        j.append("rejected", 0, op_id="2")
+
+    assert unloadable() == ["rejected", "unsaved"]
+    assert unloadable(version=2) == ["healthy", "rejected", "unsaved"]
+    assert unloadable(version=2, upgrade=int) == ["rejected", "unsaved"]

@@ -6,14 +6,16 @@ import tracemalloc
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
 from journal import Committed, IdentityConflictError, Intent, Journal, Reducer
+from journal.admin import Admin
 from journal.errors import InvalidOperationError, OperationRefusedError
-from tests.support.stubs import Clock
+from tests.support.stubs import Clock, Stub
 
 Open = Callable[..., Journal]
 
@@ -160,3 +162,43 @@ def test_memory_does_not_grow_with_the_number_of_events(j: Journal, count: int, 
 
     few = peak_bytes(range(count))
     assert peak_bytes(range(count, 4 * count)) < 1.5 * few
+
+
+@pytest.mark.parametrize("size", [1, 100_000])
+def test_lag_counts_from_the_import(path: Path, clock: Clock, size: int) -> None:
+    metadata = {"k": "x" * min(size, 16_376)}  # at most 16 KiB of JSON
+    with journal.open(path, clock=clock) as j:
+        j.save_cursor("mail", 0)
+        j.import_events([row(1, data="x" * size, metadata=metadata)])
+        clock.advance(5 * 10**9)
+
+        (cursor,) = Admin(j).status().cursors
+
+    assert (cursor.lag_seconds, cursor.is_stuck) == (5, False)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_consumer_passes_what_a_read_model_gets(j: Journal, concurrency: int) -> None:
+    intents = Stub([])
+    projected: list[Committed] = []
+    j.import_events([row(1, data="x" * 100_000)])
+    j.append("ann", 0, op_id="new")
+    j.import_events([row(2)])
+
+    with j.consumer("mail", intents=intents, start="beginning", concurrency=concurrency):
+        j.wait_for_cursor("mail", 3)
+    with j.projection("list", apply=projected.extend, checkpoint=lambda: len(projected)):
+        j.wait_for_cursor("list", 3)
+
+    assert [event.op_id for (event,) in intents.calls] == ["new"]
+    assert [event.op_id for event in projected] == ["1", "new", "2"]
+
+
+def test_restored_journal_has_no_effect_to_look_up(j: Journal, tmp_path: Path) -> None:
+    j.import_events([row(1)])
+    j.backup(tmp_path / "backup")
+
+    with journal.open(tmp_path / "backup") as restored:
+        assert restored.import_events([row(1), row(2)]) == 1
+        assert restored.restored() is not None
+        assert restored.recover(intents=lambda _: pytest.fail("intents was called")) == int(restored.head())

@@ -12,9 +12,9 @@ from journal import Journal, Reducer, StateErasedError
 from journal._core.log.snapshots import StateLoader
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCursorError
+from tests.support.mailer import BY
 from tests.support.races import Races
 from tests.support.rows import snapshot_of
-from tests.support.service import BY
 
 Open = Callable[..., Journal]
 

@@ -1,6 +1,5 @@
 """The options of `read`: `after`, `before`, `limit`, `backwards` and `types`."""
 
-import contextlib
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -11,7 +10,7 @@ import msgspec
 import pytest
 
 import journal
-from journal import App, Journal
+from journal import Journal
 from journal._store import PAGE_BYTES_MAX, PAGE_RECORDS
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCursorError, InvalidOperationError
@@ -73,17 +72,13 @@ FAMILIES: dict[str, tuple[Any, Any, Any, str]] = {
 """Three classes, and the stored name of the last."""
 
 
-def ignore(number: int) -> None: ...
-
-
 def write_history(location: Path, classes: list[Any], rng: random.Random, name: str) -> None:
-    """Append runs of random events, between jobs, other records, a reset and an erasure."""
-    with contextlib.closing(App(location, events=classes[0] | classes[1] | classes[2])) as app:
-        handler, j = app.handler(ignore), app.journal
+    """Append runs of random events, between other records, a reset and an erasure."""
+    with journal.open(location, events=classes[0] | classes[1] | classes[2]) as j:
         for run in range(6):
             streams = rng.choices(["long", "reset", name], [6, 1, 1], k=PAGE_RECORDS // 7)
             j.append_across([(s, f"{name}{run}-{n}", rng.choice(classes)(cents=n)) for n, s in enumerate(streams)])
-            handler.submit(run, id=f"{name}{run}")
+            j.step(f"{name}{run}", lambda: 1)
             if run == 2:
                 j.reset("reset")
                 Admin(j).erase_stream(name, actor="ann", reason="requested")
@@ -102,19 +97,18 @@ def test_any_options_equal_a_filter_over_all_events(
     write_history(path, [first, second, third], rng, "new")
     upcast = {name: lambda old: (first if old["cents"] % 2 else third)(cents=old["cents"])}
     j = open_journal(events=first | second | third, upcast=upcast if has_upcast else None)
-    public, private = list(j.read()), list(j.read("ignore"))
-    positions = [event.position for event in public + private]
-    assert private
+    events = list(j.read())
+    positions = [event.position for event in events]
     assert max(positions) > 10**15
 
     for _ in range(100):
-        stream = rng.choice([None, None, "long", "long", "reset", "old", "ignore", "missing"])
+        stream = rng.choice([None, None, "long", "long", "reset", "old", "missing"])
         after = rng.choice([0, rng.choice(positions)])
         before = rng.choice([None, rng.choice(positions), rng.choice(positions) + 1, rng.choice([0, 10**9, 2**70])])
         limit = rng.choice([None, 1, 7, PAGE_RECORDS + 1])
         backwards = stream is not None and rng.random() < 0.5
         types = rng.choice([None, None, first, second, third, first | third, (second, third), first.__base__])
-        expected = [event for event in public + private if event.stream == stream] if stream else public
+        expected = [event for event in events if event.stream == stream] if stream else events
         expected = [event for event in expected if after < event.position < (2**70 if before is None else before)]
         expected = [event for event in expected if isinstance(event.data, types or object)]
         expected.sort(key=lambda event: event.position, reverse=backwards)

@@ -568,3 +568,11 @@ def test_read_only_handle_deletes_nothing(j: Journal, old: Committed, open_journ
         forget(reader, prefix)
 
     assert list(reader.read()) == [old]
+
+
+@pytest.mark.usefixtures("old")
+def test_records_that_another_call_deletes_between_two_reads_are_left_out(j: Journal, races: Races) -> None:
+    races.before(Deletion, "read_log", lambda: forget(j))
+
+    assert forget(j).events == 0
+    assert list(j.effects()) == []

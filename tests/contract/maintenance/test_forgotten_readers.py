@@ -165,7 +165,7 @@ def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, c
 
 
 def test_cursor_that_a_compaction_has_passed_keeps_the_records_that_stop_it(j: Journal, forget: Forget) -> None:
-    """Idle consumers and reactions rely on this instead of reading the floor."""
+    """Idle consumers rely on this instead of reading the floor."""
     j.save_cursor("late", 0)
     j.compact("user-1", add_handled(j, 2), past_cursors=["late"])
 

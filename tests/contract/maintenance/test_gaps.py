@@ -1,6 +1,5 @@
 """Cursors after a restore. `tests/faults/postgres/test_failover.py` makes the same checks after a failover."""
 
-import contextlib
 import itertools
 import time
 from collections.abc import Callable
@@ -11,7 +10,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App, Intent, Journal, Retry
+from journal import Intent, Journal, Retry
 from journal.admin import Admin
 from journal.errors import CorruptRecordError, InvalidCursorError
 from tests.support.cli import run
@@ -163,21 +162,15 @@ def test_corrupt_gap_is_not_reported_for_each_of_its_positions(restore: Open, op
 
 @pytest.mark.slow
 @pytest.mark.postgres
-def test_gap_private_stream_failure_and_transfer_survive_moving_and_reindexing(
-    postgres_url: str, tmp_path: Path
-) -> None:
-    def welcome(name: str) -> None: ...
-
+def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: str, tmp_path: Path) -> None:
     source = tmp_path / "source"
     with journal.open(tmp_path / "original") as j:
         j.save_cursor("saved", append(j, "kept"))
         j.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", source)
     transfer = [("ann", "debit", -5), ("bob", "credit", 5)]
-    with contextlib.closing(App(source)) as app:
-        handler = app.handler(welcome)
-        j = app.journal
-        committed = j.append_across([*transfer, (handler, "job", "Ann")])
+    with journal.open(source) as j:
+        committed = j.append_across(transfer)
         options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(attempts=1, initial=3600)}
         call = BackgroundCall(lambda: j.consume("saved", **options))
         wait_until(lambda: Admin(j).status().cursors[0].is_stuck)
@@ -192,7 +185,7 @@ def test_gap_private_stream_failure_and_transfer_survive_moving_and_reindexing(
 
         assert (list(j.log()), list(j.verify())) == (log, [])
         assert j.streams() == ["ann", "bob", "s"]
-        assert [each.position for each in j.append_across(transfer)] == [each.position for each in committed[:2]]
+        assert [each.position for each in j.append_across(transfer)] == [each.position for each in committed]
         (saved,) = Admin(j).status().cursors
         assert (saved.cursor, saved.is_stuck, saved.is_running) == (1, True, False)
         assert "no template" in str(saved.error)

@@ -1,14 +1,17 @@
 """What surrounds the functions that a consumer calls."""
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 import journal
-from journal import Intent, Retry
+from journal import Committed, Intent, Journal, Retry
 from journal._core.consumers.progress.ownership import OwnedCursor
 from journal._core.requests import Callback, Steps
+from tests.support.stubs import RecordingLogger, Stub
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 FAST = Retry(initial=0.01)
 
@@ -75,4 +78,43 @@ def test_only_a_second_cancellation_leaves_the_cleanup_behind(
             assert (has_left, task.cancelled()) == (cancellations == 2, True)
 
     monkeypatch.setattr(OwnedCursor, "release", release_slowly)
+    asyncio.run(main())
+
+
+def test_projection_continues_after_its_function_raises_a_cancellation(open_journal: Callable[..., Journal]) -> None:
+    reported: list[BaseException] = []
+    applied: list[Committed] = []
+    j = open_journal(on_error=reported.append)
+    event = j.append("s", 1, op_id="1")
+    apply = Stub(asyncio.CancelledError(), applied.extend)
+
+    with j.projection("view", apply=apply, checkpoint=lambda: len(applied), retry=FAST):
+        j.wait_for_cursor("view", event.position)
+
+    assert [type(error.__cause__) for error in reported] == [asyncio.CancelledError]
+
+
+def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path) -> None:
+    logger = RecordingLogger()
+    reported: list[BaseException] = []
+    j = journal.open(path, logger=logger, on_error=reported.append)
+
+    def intents(_: Committed) -> list[Intent]:
+        BackgroundCall(j.close).result()
+        return [Intent("mail", run=list, reconcile=lambda: None)]
+
+    j.append("s", 1, op_id="1")
+    j.consume("mail", intents=intents, start="beginning")
+
+    assert reported == []
+    assert logger.named("consumer_failed") == []
+
+
+def test_task_that_starts_after_close_returns() -> None:
+    async def main() -> None:
+        j = await journal.open_async(":memory:")
+        consuming = j.consume("mail", intents=lambda _: [])
+        await j.close()
+        await asyncio.wait_for(consuming, TIMEOUT_SECONDS)
+
     asyncio.run(main())

@@ -733,3 +733,12 @@ def test_read_only_journal_raises_before_connecting(open_journal: Open, shop: Sh
 def test_invalid_argument_raises(shop: Shop, options: dict[str, Any], error: type[Exception]) -> None:
     with pytest.raises(error, match=next(iter(options))):
         shop.model(**options)
+
+
+def test_erasure_names_the_remedy_for_a_failing_read_model(j: Journal, shop: Shop) -> None:
+    shop.sell(j, 1)
+    with running(shop.model(fail), j):
+        wait_for_error(j, "a bug")
+
+    with pytest.raises(InvalidCompactionError, match="failing read model, deploy a fix"):
+        admin_of(j).erase_stream("till", actor="eve", reason="asked")

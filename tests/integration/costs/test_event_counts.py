@@ -1,7 +1,6 @@
 """Round trips, commits and received bytes of the event journal's calls on PostgreSQL."""
 
 import asyncio
-import contextlib
 import functools
 import itertools
 import operator
@@ -9,7 +8,7 @@ import queue
 import sqlite3
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
@@ -22,18 +21,14 @@ import pytest
 import journal
 from journal import Committed, Intent, Reducer
 from journal.admin import Admin
+from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 
 @dataclass
 class Deposit:
     amount: int
-
-
-@dataclass
-class Note:
-    text: str
 
 
 COUNTER = Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int)
@@ -235,9 +230,7 @@ def fast_reader(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("is_async, commit_size", [(False, 1), (True, 100)])
-def test_round_trips_of_a_backlog(
-    postgres_url: str, tmp_path: Path, counts: Counter[str], is_async: bool, commit_size: int
-) -> None:
+def test_round_trips_of_a_backlog(postgres_url: str, counts: Counter[str], is_async: bool, commit_size: int) -> None:
     pages: list[list[Committed]] = []
     trips: list[int] = []
     done = threading.Event()
@@ -287,15 +280,20 @@ def test_round_trips_of_a_backlog(
     assert list(itertools.chain(*pages)) == events
     assert all(len(page) <= 256 and len(page) % commit_size == 0 for page in pages)
 
-    trips.clear()
-    with contextlib.closing(journal.App(postgres_url)) as app:
 
-        @app.read_model(connect=lambda: sqlite3.connect(tmp_path / "view.db"), reset=["SELECT 1"])
-        def table(db: sqlite3.Connection, event: Committed) -> None:
-            trips.append(counts["trips"])
+def test_round_trips_of_a_read_models_backlog(postgres_url: str, tmp_path: Path, counts: Counter[str]) -> None:
+    trips: list[int] = []
 
-        asyncio.run(table.rebuild_async()) if is_async else table.rebuild()
-    assert len(trips) == 5000
+    def apply(db: sqlite3.Connection, event: Committed) -> None:
+        trips.append(counts["trips"])
+
+    table = sql.ReadModel("table", lambda: sqlite3.connect(tmp_path / "view.db"), apply, reset=["SELECT 1"])
+    with journal.open(postgres_url) as j:
+        for first in range(0, 5000, 100):
+            j.append_all("s", [(str(first + number), 1) for number in range(100)])
+        with table.running(j):
+            wait_until(lambda: len(trips) == 5000, is_expensive=True)
+
     assert trips[-1] - trips[0] <= 15
 
 
@@ -371,56 +369,6 @@ def test_event_costs_a_live_consumer_eight_round_trips(
     assert trips[1:] == [8, 8, 8]
 
 
-def test_backlog_of_a_reaction_takes_at_most_one_commit_for_each_event(
-    new_postgres_url: Callable[[], str], counts: Counter[str]
-) -> None:
-    with contextlib.closing(journal.App(new_postgres_url(), events=Deposit)) as app:
-
-        @app.effect
-        async def send(op_id: str) -> None: ...
-
-        @app.reaction(Deposit)
-        async def mail(event: Committed[Deposit]) -> None:
-            await send(event.op_id)
-
-        app.journal.append_all("account", [(str(number), Deposit(1)) for number in range(300)])
-        counts.clear()
-
-        assert app.recover().completed == 300
-        assert counts["commits"] <= 300
-
-
-def test_relay_does_not_keep_reading_the_jobs_of_a_backlog(postgres_url: str, counts: Counter[str]) -> None:
-    text = "x" * 5_000
-    with contextlib.closing(journal.App(postgres_url, events=Note)) as app:
-        app.reaction(Note, name="mail")(lambda _: None)
-        app.journal.append_all("notes", [(str(number), Note(text)) for number in range(100)])
-        app.recover()
-        counts.clear()
-
-        app.recover()
-
-        assert counts["received_bytes"] < 10 * len(text)
-
-
-def test_reactions_share_a_commit_once_they_have_caught_up(
-    new_postgres_url: Callable[[], str], counts: Counter[str]
-) -> None:
-    commits = []
-    with contextlib.closing(journal.App(new_postgres_url(), events=Deposit)) as app:
-        for name in "abc":
-            app.reaction(Deposit, name=name, start="beginning")(lambda _: None)
-            Admin(app.journal).pause("handler", name, actor="test", reason="count only the relay")
-            app.journal.append("account", Deposit(1), op_id=f"before-{name}")
-            app.recover()
-            app.journal.append("account", Deposit(1), op_id=f"after-{name}")
-            counts.clear()
-            app.recover()
-            commits.append(counts["commits"])
-
-    assert commits == [1, 1, 1]
-
-
 def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgres_url: str) -> None:
     results: set[str] = set()
 
@@ -451,3 +399,13 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
     assert cost()["commits"] == 2  # for the types, and for the secret of the logs
     assert cost()["commits"] == 0
     assert cost()["trips"] == cost(check_types="off")["trips"] + 1
+
+
+def test_erasure_reads_the_tables_of_an_event_together(postgres_url: str, counts: Counter[str]) -> None:
+    with journal.open(postgres_url) as j:
+        events = [j.append("ann", number, op_id=str(number)) for number in range(20)]
+        counts.clear()
+
+        Admin(j).erase_stream("ann", actor="bob", reason="her request")
+
+        assert counts["trips"] <= 10 * len(events)

@@ -1,10 +1,8 @@
 """What waiting followers cost PostgreSQL. A slow machine can only lower these rates."""
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable
-from typing import Any
 from unittest import mock
 
 import journal
@@ -15,8 +13,6 @@ from tests.support.threads import wait_until
 def test_thousand_followers_share_one_poll(postgres_url: str) -> None:
     streams = [None] * 100 + [f"chat-{number}" for number in range(900)]
     reads = import_postgres("shared_reads").SharedReads
-    app = journal.App(postgres_url)
-    work: Any = app.handler(name="work")(lambda _: None)
 
     async def reads_per_second(j: journal.AsyncJournal, action: Callable[[], object]) -> float:
         started = time.monotonic()
@@ -32,11 +28,11 @@ def test_thousand_followers_share_one_poll(postgres_url: str) -> None:
             await asyncio.to_thread(wait_until, lambda: len(j._handle.watcher._watches) == len(streams))
 
             assert await reads_per_second(j, lambda: None) <= 13  # Ten, and those at the edges of the second.
-            assert await reads_per_second(j, lambda: work.submit(1, id="1")) <= 60
+            assert await reads_per_second(j, lambda: other.step("not an event", int)) <= 60
 
-            event = await asyncio.to_thread(app.journal.append, "chat-0", "hello", op_id="1")
+            event = await asyncio.to_thread(other.append, "chat-0", "hello", op_id="1")
             assert await asyncio.gather(*followers[:101]) == [event] * 101
         assert await asyncio.gather(*followers[101:]) == [None] * 899
 
-    with contextlib.closing(app):
+    with journal.open(postgres_url) as other:
         asyncio.run(main())

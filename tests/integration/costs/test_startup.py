@@ -17,10 +17,10 @@ def below(package: str, modules: set[str]) -> set[str]:
     return {name.removeprefix(f"{package}.") for name in modules if name.startswith(f"{package}.")}
 
 
-def test_import_loads_neither_jobs_nor_the_async_api_nor_rich() -> None:
+def test_import_loads_neither_the_async_api_nor_rich() -> None:
     modules = modules_after("import journal")
 
-    assert modules & {"journal.app", "journal.aio", "cronsim", "rich", "structlog"} == set()
+    assert modules & {"journal.aio", "cronsim", "rich", "structlog"} == set()
 
 
 def test_command_loads_no_other_command(tmp_path: Path) -> None:
@@ -29,4 +29,3 @@ def test_command_loads_no_other_command(tmp_path: Path) -> None:
     modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
 
     assert below("journal.cli", modules) == {"app", "common", "operator_log", "progress", "tables", "verify"}
-    assert "journal.app" not in modules

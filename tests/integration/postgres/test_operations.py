@@ -1,8 +1,9 @@
 """Operating a journal on PostgreSQL: commands, metrics and moving a live service."""
 
-import asyncio
-import contextlib
-from datetime import UTC, datetime
+import itertools
+from collections.abc import Callable
+from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -10,15 +11,14 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
-from docs.examples.shop import providers
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
+from journal.testing import FakeProvider, ManualClock
 from tests.support.cli import run, run_json
-from tests.support.incident import Collector, handler_of
-from tests.support.mailer import BY
+from tests.support.incident import report_success_late
+from tests.support.journals import accept, leave_failed, leave_uncertain
 from tests.support.outbox import insert_stored
 from tests.support.postgres import connect, sql
-from tests.support.shop import Shop
 
 pytestmark = pytest.mark.postgres
 
@@ -110,51 +110,24 @@ def test_reindex_advises_restoring_a_backup(postgres_url: str) -> None:
         j.reindex()
 
 
-def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
-    collector = Collector(postgres_url)
-    with contextlib.closing(collector.app) as app:
-        labels = {f"name-{number}": "é" * 20 * number for number in range(8)}
-        running = handler_of(app, name="running", labels=lambda _: labels)(lambda _: compare())
-
-        def compare() -> int:
-            names = "handler id status reason error result labels worker failures".split()  # noqa: SIM905 - shorter
-            times = [f"round(extract(epoch FROM {name}))" for name in ("submitted_at", "updated_at", "due_at")]
-            columns = ", ".join([*names, "event_position", "parent_handler", "parent_id", *times])
-            expected = [
-                (
-                    *(getattr(job, name) for name in names),
-                    job.event_position,
-                    *(job.parent or (None, None)),
-                    *(at and at // 10**9 for at in (job.submitted_at, job.updated_at, job.due_at)),
-                )
-                for job in app.jobs()
-            ]
-            assert sql(postgres_url, f"SELECT {columns} FROM jobs ORDER BY event_position") == expected
-            return len(expected)
-
-        collector.diverge("diverged")
-        collector.method = "charge"
-        collector.park("parked")
-        collector.duplicate("completed")
-        collector.admin.pause("handler", "collect", **BY)
-        collector.due = [f"child-{number}" for number in range(20)]
-        collector.nightly.submit(datetime.now(UTC), id="tonight")
-        collector.collect.submit({"id": "x", "customer": "ben"}, id="delayed", delay=60)
-        collector.submit("cancelled")
-        collector.admin.cancel("collect", "cancelled", **BY)
-        app.recover()
-        job = running.submit(None, id="a")
-        app.recover()
-        assert job.result(0) == compare() == 27
-
+def test_views_match_the_events_the_effects_and_the_outbox(postgres_url: str) -> None:
+    with journal.open(postgres_url, grace=0) as j:
+        j.append_all("orders", [("a", {"note": "é" * 200}), ("b", 2)])
+        leave_failed(j, "failed")
+        leave_uncertain(j, "uncertain")
+        leave_failed(j, "duplicate")
+        accept(j, "duplicate")
+        report_success_late(j, "duplicate", b'"late"')
         with connect(postgres_url) as connection:
-            running.submit(7, id="enqueued", delay=60, connection=connection)
-        assert sql(postgres_url, "SELECT op_id, data, reason FROM outbox") == [("enqueued", 7, None)]
-        assert len(sql(postgres_url, "TABLE operations")) == 27
-        assert len(sql(postgres_url, "TABLE effects")) == len(list(app.journal.effects())) == 3
+            j.enqueue(connection, "orders", 7, op_id="enqueued")
+        j.drain()
+        events = [(event.op_id, event.data) for event in j.read()]
+    with journal.open(postgres_url, readonly=True) as reader, connect(postgres_url) as connection:
+        reader.enqueue(connection, "orders", 8, op_id="waiting")
 
-        running.submit(8, id="overdue", delay=0)
-        assert sql(postgres_url, "SELECT status, due_at FROM jobs WHERE id = 'overdue'") == [("pending", None)]
+    assert sql(postgres_url, "SELECT op_id, data FROM operations ORDER BY position") == events
+    assert sql(postgres_url, "SELECT phase FROM effects ORDER BY phase") == [("accepted",), ("failed",), ("uncertain",)]
+    assert sql(postgres_url, "SELECT op_id, data, reason FROM outbox") == [("waiting", 8, None)]
 
 
 def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
@@ -169,36 +142,56 @@ def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
         assert j.effect("mail", run=lambda: "sent") == journal.Accepted("sent", "run")
 
 
-def test_shop_moves_with_jobs_asleep_and_parked(postgres_url: str, tmp_path: Path) -> None:
-    with Shop(tmp_path, workers=1) as shop:
-        shop.order("parked", "poison")
-        shop.finish()
-        shop.order("asleep")
-        shop.wait_until_idle()
-        before = list(shop.app.jobs())
-        assert [job.reason for job in before] == ["retries-exhausted", "sleep"]
-        shop.stop()
-        assert run("store", "move", tmp_path, postgres_url).exit_code == 0
-        shop.start(postgres_url)
-        assert list(shop.app.jobs()) == before
+def place_order(tx: journal.Transaction, order: str) -> None:
+    tx.append(order, "receipt")
+    tx.schedule(order, "reminder", after=timedelta(minutes=30))
 
-        resources = vars(providers)["resources"]  # importing localstripe directly would warn
-        token = resources.Token(
-            card={"number": providers.CARDS["good"], "exp_month": 12, "exp_year": 2099, "cvc": "123"}
-        )
 
-        async def add_card() -> None:  # localstripe schedules a webhook on the running loop.
-            resources.Customer._api_add_source("cus_poison", token.id)
+def test_service_moves_with_a_timer_and_an_interrupted_effect(
+    new_postgres_url: Callable[[], str], tmp_path: Path
+) -> None:
+    clock = ManualClock()
+    mailer = FakeProvider(proves_absence=True)
+    locations: list[Path | str] = [tmp_path, new_postgres_url(), new_postgres_url()]
 
-        asyncio.run(add_card())
-        assert run("retry", postgres_url, "parked", "--reason", "added a card").exit_code == 0
-        shop.finish()
-        assert [job.status for job in shop.app.jobs()] == ["completed", "completed"]
-        assert sorted(shop.providers.charges()) == ["asleep", "parked"]
-        assert sorted(shop.providers.mails) == [
-            (order, kind) for order in ("asleep", "parked") for kind in ("receipt", "reminder")
-        ]
-        assert list(shop.app.journal.verify()) == []
+    def send_and_time_out(mail: str) -> None:
+        mailer.deliver(mail)
+        raise TimeoutError
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        mail = event.data
+        return [journal.Intent(event.effect_key("mail"), partial(send_and_time_out, mail), partial(mailer.find, mail))]
+
+    with journal.open(tmp_path, clock=clock) as j:
+        j.execute(place_order, "order-1", key="1")
+    for source, target in itertools.pairwise(locations):
+        with journal.open(source, clock=clock) as j:
+            j.recover("mails", intents=intents, start="beginning")
+            assert len(j.unfinished()) == 1
+        assert run("store", "move", source, target).exit_code == 0
+        clock.advance(timedelta(minutes=30))
+
+    with journal.open(locations[-1], clock=clock) as j:
+        assert j.recover("mails", intents=intents).stopped is None
+        assert list(j.verify()) == []
+    assert mailer.deliveries() == {"receipt": 1, "reminder": 1}
+    with pytest.raises(journal.errors.JournalUnavailableError):
+        journal.open(locations[1])
+
+
+def test_idle_handle_does_not_take_deletion_for_lost_history(postgres_url: str) -> None:
+    clock = ManualClock()
+    with journal.open(postgres_url, clock=clock) as j, journal.open(postgres_url) as idle:
+        j.append("mails", 1, op_id="a")
+        seen = idle.head()
+        j.append_all("mails", [("b", 2), ("c", 3)])
+        j.save_cursor("reader", j.head())
+        clock.advance(timedelta(days=3))
+        j.forget_events("mails", older_than=timedelta(days=2))
+        assert sql(postgres_url, "SELECT FROM log WHERE position = %s", seen) == []
+
+        assert idle.run_effect("new", lambda: 1) == 1
+        assert (idle.restored(), list(idle.verify())) == (None, [])
 
 
 def test_effect_with_a_late_success_cannot_be_resolved_as_not_performed(postgres_url: str) -> None:

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal._core.log import outbox
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support.async_adapter import Loop
@@ -29,7 +28,7 @@ def postgres_url(empty_postgres_journal: str) -> str:
     return empty_postgres_journal
 
 
-@pytest.fixture(params=["open", "open_async", "App.journal", "App.journal_async"])
+@pytest.fixture(params=["open", "open_async"])
 def open_service(request: pytest.FixtureRequest, postgres_url: str) -> Iterator[OpenService]:
     """Return a function that opens the journal in one of the ways that a service can."""
     loop = Loop()
@@ -39,14 +38,9 @@ def open_service(request: pytest.FixtureRequest, postgres_url: str) -> Iterator[
         if request.param == "open":
             with journal.open(postgres_url, **checks) as j:
                 yield j
-        elif request.param == "open_async":
+        else:
             with loop.run(lambda: journal.open_async(postgres_url, **checks)).sync as j:
                 yield j
-        else:
-            with contextlib.closing(journal.App(postgres_url, **checks)) as app:
-                if request.param == "App.journal_async":
-                    loop.run(app.journal_async.head)  # The first use opens the journal.
-                yield app.journal
 
     yield opened
     loop.close()
@@ -157,24 +151,6 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert not Admin(j).status().needs_operator
 
 
-def test_only_the_job_of_a_public_stream_waits_for_the_checks(
-    open_service: OpenService, postgres_url: str, postgres_server: str
-) -> None:
-    with open_service(authorize=no_debt) as service:
-        enqueue(service, postgres_server, -1)
-    with contextlib.closing(journal.App(postgres_url, wait_timeout=2)) as app:
-
-        @app.handler()
-        def double(number: int) -> int:
-            return 2 * number
-
-        with connect(postgres_server) as connection, connection.transaction():
-            job = double.submit(2, id="a", connection=connection)
-        app.recover()
-        assert job.result() == 4
-        assert Admin(app.journal).status().unchecked == 1
-
-
 def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
     journal.open(postgres_url, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
@@ -196,8 +172,9 @@ def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
         enqueue(reader, postgres_server, 1)
         races.before_commit(reader, lambda: operator.drain(replace_checks=True))
 
-        # A worker's duty drains one page at a time.
-        assert reader._run(outbox.drain(reader._ctx, reader._handle.hooks, limit=0)) == 1
+        reader.recover(intents=lambda _: [])
+
+        assert [event.data for event in reader.read()] == [1]
 
 
 def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str, postgres_server: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App, Journal
+from journal import Journal
 from journal._store import STREAMS, Decision, Pending, Reader, Write, prefix_end
 from tests.support.postgres import Cluster, connect, run, sql, wait_for_row
 from tests.support.usernames import SERVICE, Registered, register
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.postgres
 SIZE = 600
 """The number of events in a large journal, and of its other records."""
 ROWS_MAX = SIZE // 2
-JOBS = 100
+EFFECTS = 100
 OWNERS = 3_000
 """Enough to fill more than the few pages that the planner of a view may scan instead of using an index."""
 
@@ -257,23 +257,14 @@ def test_views_read_no_table_once_for_each_row(
 ) -> None:
     with meter.open() as j:
         prepare(j, cluster.url)
-    with contextlib.closing(App(cluster.url, **SERVICE)) as app:
-
-        @app.handler(labels=lambda number: {"number": str(number)})
-        def work(number: int) -> None:
-            pass
-
-        for number in range(JOBS):
-            app.journal.effect(str(number), run=lambda: 1)
-            work.submit(number, id=f"done-{number}")
-        app.recover()
-        for number in range(JOBS):
-            work.submit(number, id=f"unseen-{number}", delay=3_600)
+        append_events(j, "orders", EFFECTS)
+        for number in range(EFFECTS):
+            j.effect(str(number), run=lambda: 1)
     sql(cluster.url, ADD_OWNERS)
     ((stored,),) = sql(cluster.url, "SELECT (SELECT count(*) FROM log) + (SELECT count(*) FROM map)")
 
     handled = {}
-    for view in ("operations", "effect_events", "effects", "jobs", "owners", "outbox"):
+    for view in ("operations", "effect_events", "effects", "owners", "outbox"):
         ((explained,),) = sql(cluster.url, f"EXPLAIN (ANALYZE, TIMING false, FORMAT json) TABLE {view}")
         handled[view] = most_rows(explained[0]["Plan"])
 

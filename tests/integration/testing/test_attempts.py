@@ -6,31 +6,26 @@ from contextlib import closing
 
 import pytest
 
-from journal import App, current_attempt
+from journal import current_attempt
 from journal.contrib import sql
 from journal.testing import fake_attempt
 
-app = App("/nonexistent/production.journal")
 
-
-@app.effect
 def charge(order: str) -> str:
     return f"{order} {current_attempt().idempotency_key}"
 
 
-@charge.reconcile
 def find_charge(order: str) -> str:
     return f"{order} {current_attempt().idempotency_key}"
 
 
-@app.effect
 async def time_left() -> float | None:
     return current_attempt().remaining
 
 
 def test_body_and_lookup_share_a_key_that_differs_in_each_block() -> None:
     with fake_attempt() as attempt:
-        assert charge.__wrapped__("7") == find_charge("7") == f"7 {attempt.idempotency_key}"
+        assert charge("7") == find_charge("7") == f"7 {attempt.idempotency_key}"
     with fake_attempt() as other:
         assert other.idempotency_key != attempt.idempotency_key
     with pytest.raises(RuntimeError, match="only inside an effect"):
@@ -41,7 +36,7 @@ def test_body_and_lookup_share_a_key_that_differs_in_each_block() -> None:
 def test_async_body_sees_the_run_timeout(seconds: int | None) -> None:
     async def call() -> float | None:
         with fake_attempt(run_timeout=seconds):
-            return await time_left.__wrapped__()
+            return await time_left()
 
     assert asyncio.run(call()) == seconds
 

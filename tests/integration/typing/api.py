@@ -11,7 +11,8 @@ from typing import Any, assert_never, assert_type
 import msgspec
 
 import journal
-from journal import Accepted, App, AsyncJournal, Job, Journal, Uncertain, current_attempt
+from journal import Accepted, AsyncJournal, Journal, Uncertain, current_attempt
+from journal.contrib import sql
 from journal.values import EffectRecord
 
 
@@ -96,65 +97,6 @@ async def infer_when_awaited(a: AsyncJournal) -> None:
     assert_type(await a.record("plan-7"), EffectRecord | None)
 
 
-def decorate(app: App) -> None:
-    @app.effect(once_per=lambda order: order, idempotent=timedelta(hours=23), permanent=(KeyError, ValueError))
-    def charge_card(order: int, cents: int = 0) -> str:
-        return f"{order}: {cents}"
-
-    @charge_card.reconcile
-    def find_charge(order: int) -> str | None:
-        return None
-
-    @app.handler(ordered_by=lambda order: order)
-    def fulfil(order: int) -> Receipt:
-        return Receipt(charge_card(order))
-
-    assert_type(charge_card(7, cents=1200), str)
-    assert_type(find_charge(7), str | None)
-    assert_type(app.effect(charge)(), str)
-    assert_type(app.effect(key=lambda: ("charge", 7), idempotent="forever")(charge)(), str)
-    assert_type(app.step(charge)(), str)
-    assert_type(app.step(name="total")(charge_of)(order=7), dict[str, str])
-    assert_type(fulfil.submit(7, id="7").result(), Receipt)
-    assert_type(fulfil.job("7"), Job[Receipt])
-    app.journal.effect("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
-    journal.Intent("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
-    charge_card("7")  # type: ignore[arg-type]  # an order is a number
-    app.step(charge_of)()  # type: ignore[call-arg]  # an order is missing
-    fulfil.submit("7", id="7")  # type: ignore[arg-type]  # an order is a number
-    app.effect(once_per="charge")  # type: ignore[call-overload]  # once_per must be a function
-    app.effect(idempotent="always")  # type: ignore[call-overload]  # neither a duration nor "forever"
-    app.effect(key="charge")  # type: ignore[call-overload]  # key must be a function
-    app.effect(on_uncertain="ignore")  # type: ignore[call-overload]  # unknown policy
-
-
-async def decorate_async(app: App) -> None:
-    @app.effect
-    async def charge_card(order: int) -> Receipt:
-        return Receipt(str(order))
-
-    @app.handler
-    async def fulfil(order: int) -> Receipt:
-        return assert_type(await charge_card(order), Receipt)
-
-    job = await fulfil.submit_async(7, id="7")
-    assert_type(await job.result_async(), Receipt)
-    assert_type(await app.step(charge_async)(), Receipt)
-    await charge_card(order="7")  # type: ignore[arg-type]  # an order is a number
-
-
-async def submit_without_an_input(app: App) -> None:
-    tidy = app.handler(charge)
-    nightly = app.schedule("@daily")(charge_async)
-    fulfil = app.handler(charge_of)
-
-    assert_type(tidy.submit(id="1"), Job[str])
-    assert_type(await nightly.submit_async(id="1"), Job[Receipt])
-    tidy.submit(7, id="1")  # type: ignore[call-overload]  # it has no input
-    await nightly.submit_async(7, id="1")  # type: ignore[call-overload]  # it has no input
-    fulfil.submit(id="1")  # type: ignore[call-arg]  # an order is missing
-
-
 class Voided(msgspec.Struct):
     reason: str
 
@@ -170,7 +112,7 @@ def count_receipt(till: Till, event: Receipt) -> Till:
 tills = journal.Reducer(initial=Till, apply=count_receipt, type=Till, prefix="till:", events=Receipt)
 
 
-async def infer_states(j: Journal, a: AsyncJournal, app: App, plain: journal.Reducer) -> None:
+async def infer_states(j: Journal, a: AsyncJournal, plain: journal.Reducer) -> None:
     counts = journal.Reducer[int](initial=int, apply=lambda count, _: count + 1, type=int)
     untyped = journal.Reducer(initial=list, apply=lambda events, event: [*events, event], type=list[str])
     latest = journal.Reducer(initial=lambda: None, apply=count_receipt, type=Till | None)
@@ -179,12 +121,12 @@ async def infer_states(j: Journal, a: AsyncJournal, app: App, plain: journal.Red
     reducers = [tills, counts]
     journal.open("tills.journal", state=reducers)
     journal.open_async("tills.journal", state=[untyped, merged, nested])
-    await infer_states(j, a, app, tills)
+    await infer_states(j, a, tills)
 
     assert_type(j.load(tills.stream("7")).state, Till)
     assert_type(j.load(tills.stream("7"), before=3).state, Till)
     assert_type((await a.load(tills.stream("7"))).state, Till)
-    assert_type(app.journal.load(counts.stream("7")).state, int)
+    assert_type(j.load(counts.stream("7")).state, int)
     assert_type(j.load(latest.stream("7")).state, Till | None)
     assert_type(j.load(plain.stream("7")).state, Any)
     assert_type(j.load("till:7").state, Any)
@@ -210,7 +152,6 @@ async def infer_tagged_events(j: Journal, a: AsyncJournal, tx: journal.Transacti
     journal.Tag("number", Receipt, lambda event: event.numbers)  # type: ignore[attr-defined]  # misspelled field
     assert_type(journal.Tag("kind", (Receipt, Voided), lambda event: event.number), journal.Tag[Any])
     journal.open("tills.journal", tags=[by_number, either, plain])
-    App("tills.journal", tags=[by_number, either])
 
     assert_type(next(j.read(by_number("7"))).data, Receipt)
     assert_type(next(j.read(either("7"), limit=1, backwards=True)).data, Receipt | Voided)
@@ -224,43 +165,20 @@ async def infer_tagged_events(j: Journal, a: AsyncJournal, tx: journal.Transacti
     j.append(by_number("7"), Receipt("7"), op_id="7")  # type: ignore[arg-type]  # not a stream
 
 
-def infer_reactions(app: App, event: journal.Committed[Receipt]) -> None:
-    @app.reaction(Receipt, ordered_by=lambda event: event.data.number)
-    def mail(event: journal.Committed[Receipt]) -> str:
-        return assert_type(event.data, Receipt).number
-
-    @app.reaction(Receipt | Voided, ordered_by=lambda event: event.stream)
-    async def count(event: journal.Committed[Receipt | Voided]) -> int:
-        return event.sequence
-
-    def void(event: journal.Committed[Voided]) -> None: ...
-
-    assert_type(mail.job(event).result(), str)
-    assert_type(count.job(event).result(), int)
-    app.reaction(Receipt, name="either")(count_either)
-    app.reaction(Receipt)(void)  # type: ignore[arg-type]  # the function takes another class
-    # mypy accepts the misspelled field, because it then tries the overload for unions.
-    app.reaction(Receipt, ordered_by=lambda event: event.data.numbers)  # pyright: ignore[reportAttributeAccessIssue]
-
-
-def infer_read_models(app: App) -> None:
-    @app.read_model(lambda: sqlite3.connect("receipts.db"), reset=["DELETE FROM receipts"])
-    def receipts(db: sqlite3.Connection, event: journal.Committed[Receipt | Voided]) -> None:
+def infer_read_models(j: Journal) -> None:
+    def apply(db: sqlite3.Connection, event: journal.Committed[Receipt | Voided]) -> None:
         assert_type(event.data, Receipt | Voided)
         _ = event.operation  # type: ignore[attr-defined]  # only the stored name of the field
         if isinstance(event.data, Receipt):
             db.execute("INSERT INTO receipts VALUES (?)", [assert_type(event.data.number, str)])
 
-    receipts.rebuild()
+    receipts = sql.ReadModel("receipts", lambda: sqlite3.connect("receipts.db"), apply, reset=["DELETE FROM receipts"])
+    receipts.rebuild(j)
 
 
 def infer_envelopes() -> None:
     envelope = journal.Envelope(data=Receipt("7"), sequence=1, op_id="1", actor="", at=0)
     assert_type(envelope.data, Receipt)
-
-
-def count_either(event: journal.Committed[Receipt | Voided]) -> int:
-    return event.sequence
 
 
 def issue(tx: journal.Transaction, till: str, number: int) -> None:
@@ -278,6 +196,8 @@ async def check_commands(j: Journal, a: AsyncJournal) -> None:
 
 def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect("charge-7", run=wrong, reconcile=find)  # type: ignore[arg-type]  # run takes no arguments
+    j.effect("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
+    journal.Intent("k", run=str, reconcile=charge_of)  # type: ignore[arg-type]  # a lookup gets no argument
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
     j.run_effect("mail-7", charge, idempotant=60)  # type: ignore[call-overload]  # unknown option
     journal.Intent("mail-7", charge, idempotant=60)  # type: ignore[call-arg]  # unknown option

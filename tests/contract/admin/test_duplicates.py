@@ -1,0 +1,117 @@
+"""An effect that has happened twice stays listed until an operator acknowledges it."""
+
+import contextlib
+
+import pytest
+from msgspec.structs import replace
+
+from journal import (
+    EffectFailedError,
+    Journal,
+    Key,
+    NotPerformed,
+)
+from journal._core.effects import late_records
+from journal._format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
+from journal.admin import Admin
+from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
+from tests.support.incident import report_success_late
+from tests.support.journals import accept, leave_open, leave_uncertain
+from tests.support.mailer import BY
+from tests.support.stubs import Clock
+
+
+@pytest.fixture
+def key(j: Journal, admin: Admin) -> Key:
+    """Return the key of an order's charge, whose first attempt has reported its success after the second."""
+    key = j.append("orders", {"to": "ann"}, op_id="a").effect_key("charge")
+    leave_open(j, key)
+    admin.resolve(key, NotPerformed("not in the provider's log"), **BY)
+    accept(j, key, "ch-1")
+    report_success_late(j, key, b'"ch-late"')
+    return key
+
+
+def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(admin: Admin, key: Key) -> None:
+    (duplicate,) = admin.duplicates()
+    assert (duplicate.attempt, duplicate.result, duplicate.effect.record.proof) == (1, "ch-late", "ch-1")
+    assert (admin.status().duplicates, admin.status().needs_operator) == (1, True)
+
+    assert not admin.acknowledge(key, expected_position=1, **BY)
+    assert admin.acknowledge(key, expected_position=duplicate.position, **BY)
+
+    assert (admin.duplicates(), admin.status().needs_operator, admin.acknowledge(key, **BY)) == ([], False, False)
+    assert admin.journal.history(key)[-1].error == "duplicate acknowledged: ticket 7 (by ann)"
+
+
+def test_duplicate_is_pruned_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key, clock: Clock) -> None:
+    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    assert admin.status().needs_operator
+
+    admin.acknowledge(key, **BY)
+    assert j.prune_effects(settled_before=clock.now + 1) == 1
+
+
+def test_duplicate_is_cleared_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
+    with pytest.raises(EffectConflictError, match="acknowledge"):
+        j.clear_effect(key, reason="charge again")
+    assert admin.status().needs_operator
+
+    admin.acknowledge(key, **BY)
+    j.clear_effect(key, reason="charge again")
+    assert j.record(key) is None
+
+
+def test_event_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
+    with pytest.raises(InvalidCompactionError, match="acknowledge"):
+        j.compact("orders", j.head())
+    assert admin.duplicates()[0].effect.data == {"to": "ann"}
+
+    admin.acknowledge(key, **BY)
+    assert j.compact("orders", j.head())
+
+
+def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(
+    j: Journal, admin: Admin, key: Key, clock: Clock
+) -> None:
+    uncertain = j.append("orders", {"to": "bob"}, op_id="b").effect_key("charge")
+    leave_uncertain(j, uncertain)
+
+    admin.erase_stream("orders", **BY)
+    j.reset("orders")
+    j.prune_effects(settled_before=clock.now + 1)
+
+    assert [duplicate.effect.record.key for duplicate in admin.duplicates()] == [key]
+    assert [effect.record.key for effect in admin.attention()] == [uncertain]
+
+
+def test_erasure_removes_the_result_of_an_acknowledged_duplicate(j: Journal, admin: Admin, key: Key) -> None:
+    admin.acknowledge(key, **BY)
+    assert "ch-late" in repr(list(j.log()))
+
+    admin.erase_stream("orders", **BY)
+
+    assert "ch-late" not in repr(list(j.log()))
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_again(
+    j: Journal, admin: Admin, clock: Clock, attempts: int
+) -> None:
+    def refuse() -> None:
+        raise NotPerformed("refused")
+
+    if attempts == 2:
+        with contextlib.suppress(EffectFailedError):
+            j.effect("charge", run=refuse)
+    j.effect("charge", run=lambda: "ch-2")
+    intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, StoredEffectEvent))
+    assert j.prune_effects(settled_before=clock.now + 1) == 1
+
+    late_records.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
+    j._run(late_records.commit_unsent(j._handle.ctx, intent.key))
+
+    assert [duplicate.result for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
+    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    with pytest.raises(EffectPrunedError):
+        j.effect("charge", run=refuse)

@@ -1,0 +1,178 @@
+"""Erasure removes content from the store, and lets nothing run again."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
+from journal._store import REFUSED, pack_u64
+from journal.admin import Admin
+from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
+from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
+from tests.support.mailer import BY
+from tests.support.outbox import stored_entry
+from tests.support.postgres import sql
+from tests.support.races import Races
+from tests.support.rows import commit
+from tests.support.stubs import Clock, Stub
+
+MARKER = "bob@example.org"
+LAST = journal.Reducer(str, lambda _, event: str(event), str, snapshot_every=1)
+
+
+def is_stored(location: Path | str) -> bool:
+    if isinstance(location, Path):
+        return any(MARKER.encode() in file.read_bytes() for file in location.iterdir() if file.stat().st_size)
+    tables = sql(location, "SELECT table_name FROM information_schema.tables WHERE table_schema = current_schema()")
+    return any(MARKER in repr(sql(location, f"SELECT * FROM {name}")) for (name,) in tables)
+
+
+def mail(send: Stub) -> Callable[[Committed], list[Intent]]:
+    return lambda event: [Intent(event.effect_key("mail"), send, idempotent=False, on_uncertain="continue")]
+
+
+def pass_uncertain_mail(j: Journal, send: Stub) -> Key:
+    """Let the consumer "mailer" continue past a mail whose first attempt times out, and return the mail's key."""
+    event = j.append("bob", MARKER, op_id="1")
+    for _ in range(2):
+        j.recover("mailer", intents=mail(send), start="beginning")
+    return event.effect_key("mail")
+
+
+def test_erased_content_leaves_the_store_and_nothing_runs_again(
+    j: Journal, admin: Admin, path: Any, clock: Clock
+) -> None:
+    send = Stub(NotPerformed(MARKER), TimeoutError(MARKER), MARKER)
+    event = j.append("bob", MARKER, op_id="1")
+    j.step(event.effect_key("quote"), lambda: MARKER)
+    for _ in range(2):
+        j.recover("mailer", intents=mail(send), start="beginning")
+    admin.resolve(event.effect_key("mail"), NotPerformed(MARKER), actor="ann", reason=MARKER)
+    j.recover("mailer", intents=mail(send))
+    assert is_stored(path)
+
+    for _ in range(2):
+        admin.erase_stream("bob", **BY)
+    j.vacuum()
+
+    assert not is_stored(path)
+    if isinstance(path, Path):
+        j.reindex()
+    assert j.append("bob", MARKER, op_id="1").repeated
+    assert list(j.read("bob")) == []
+    with pytest.raises(EffectPrunedError):
+        j.effect(event.effect_key("mail"), run=send)
+    with pytest.raises(EffectPrunedError):
+        j.step(event.effect_key("quote"), send)
+    with pytest.raises(EffectPrunedError):
+        j.step_result(event.effect_key("quote"))
+    assert send.count == 3
+    assert j.prune_effects(settled_before=clock.now + 1) == 2
+
+
+def test_uncertain_effect_stays_uncertain_after_erasure(j: Journal, admin: Admin) -> None:
+    send = Stub(TimeoutError(MARKER))
+    key = pass_uncertain_mail(j, send)
+
+    admin.erase_stream("bob", **BY)
+
+    assert MARKER not in repr(list(j.log()))
+    with pytest.raises(EffectConflictError):
+        admin.resolve(key, NotPerformed("lost"), resend=True, **BY)
+    assert j.effect(key, run=send) == Uncertain()
+    assert (send.count, admin.status().uncertain) == (1, 1)
+
+
+def test_content_that_is_still_needed_is_not_erased(j: Journal, admin: Admin) -> None:
+    pass_uncertain_mail(j, Stub(TimeoutError()))
+    j.save_cursor("reader", 0, stream="bob")
+    before = list(j.log())
+
+    with pytest.raises(InvalidCompactionError, match="reader"):
+        admin.erase_stream("bob", **BY)
+
+    assert list(j.log()) == before
+
+
+def test_effect_that_runs_again_during_its_erasure_is_kept(j: Journal, admin: Admin, races: Races) -> None:
+    def send_again() -> None:
+        admin.resolve("mail", NotPerformed("lost"), **BY)
+        leave_open(j, "mail")
+
+    leave_uncertain(j, "mail")
+    races.before_commit(j, send_again)
+
+    with pytest.raises(EffectConflictError, match="unfinished"):
+        admin.erase_effect("mail", **BY)
+
+
+def test_direct_call_is_erased_by_key_once_it_is_resolved(j: Journal, admin: Admin) -> None:
+    leave_open(j, "mail", TimeoutError(MARKER))
+    with pytest.raises(EffectConflictError):
+        admin.erase_effect("mail", **BY)
+    admin.resolve("mail", Uncertain(), **BY)
+
+    admin.erase_effect("mail", **BY)
+
+    assert MARKER not in repr(list(j.log()))
+
+
+def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_stream(j: Journal, admin: Admin) -> None:
+    j.append("bob", MARKER, op_id="1")
+    for number, stream in enumerate(["bob", "eve"], 1):
+        commit(j, rows=[(REFUSED + pack_u64(number), stored_entry(stream=stream, reason="conflict"))])
+
+    admin.erase_stream("bob", **BY)
+
+    assert [entry.stream for entry in j.outbox()] == ["eve"]
+    assert admin.status().needs_operator
+
+
+def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> None:
+    with journal.open(path, state=LAST) as j:
+        j.append("bob", MARKER, op_id="old")
+        j.reset("bob")
+        event = j.append("bob", MARKER, op_id="1")
+        j.recover(intents=lambda _: [journal.Intent("welcome", lambda: MARKER)])
+        j.step(event.effect_key("quote"), lambda: MARKER)
+        leave_failed(j, event.effect_key("mail"), MARKER)
+        j.append("eve", "kept", op_id="2")
+        accept(j, ("bob", "unrelated"))
+        assert len(Admin(j).timeline("1")) == 6
+        with pytest.raises(EffectConflictError):
+            Admin(j).erase_stream("bob", **BY)
+        accept(j, event.effect_key("mail"), MARKER)
+
+        Admin(j).erase_stream("bob", **BY)
+
+        assert [each.data for each in j.read()] == ["kept"]
+        assert j.history(("bob", "unrelated"))[-1].proof == "proof"
+        assert isinstance(j.append("bob", MARKER, op_id="1"), AlreadyCommitted)
+        assert list(j.verify()) == []
+        j.compact("bob", j.head())
+        with pytest.raises(journal.StateErasedError, match="'bob'"):
+            j.load("bob")
+        with pytest.raises(journal.StateErasedError):  # The cached state must not be saved again.
+            j.append("bob", "new", op_id="3")
+        j.vacuum()
+        assert not is_stored(path)
+        j.reset("bob")
+        assert j.load("bob").state == ""
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_proof_that_was_reported_late_is_erased(postgres_url: str) -> None:
+    with journal.open(postgres_url) as j:
+
+        def send() -> str:
+            Admin(j).resolve("mail", Uncertain(), **BY)
+            return MARKER
+
+        j.effect("mail", run=send)
+        assert (j.history("mail")[-1].phase, is_stored(postgres_url)) == ("late", True)
+        Admin(j).erase_effect("mail", **BY)
+        assert (list(j.verify()), is_stored(postgres_url)) == ([], False)
