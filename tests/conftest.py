@@ -15,6 +15,7 @@ pytest_plugins = [
     "journal.testing.plugin",
     "tests.support.bytecode",
     "tests.support.postgres",
+    "tests.support.timed_work",
     "tests.support.races",
     "tests.support.small_pages",
     "tests.support.mailer",

@@ -183,18 +183,15 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_timed_work")
 def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
     j: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._core.consumers.progress.positions.SKIP_RECORDS", 150)
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(60)])
     before = j.stats().commits
-    with monkeypatch.context() as patch:
-        patch.setattr(
-            "journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", 3600
-        )  # Timed saves would vary the count.
-        consume(j, send := Stub("sent"))
-        j.wait_for_cursor("mail", last.position)
+    consume(j, send := Stub("sent"))
+    j.wait_for_cursor("mail", last.position)
     assert send.count == 60
     assert j.stats().commits - before <= 2 * 60 + 6  # The consumer also takes its cursor, and saves it.
 

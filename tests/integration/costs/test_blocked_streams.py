@@ -14,6 +14,8 @@ from journal import Committed, Intent
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import TIMEOUT_SECONDS
 
+pytestmark = pytest.mark.usefixtures("no_timed_work")
+
 
 class Webhooks:
     """A consumer whose streams fail while they are in `dead`. It counts the calls in the thread that coordinates."""

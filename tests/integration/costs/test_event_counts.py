@@ -223,12 +223,6 @@ def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url
             j.save_cursor("receipts", 1)
 
 
-@pytest.fixture(autouse=True)
-def fast_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the sizes of pages from depending on the machine's speed."""
-    monkeypatch.setattr("journal._core.log.pacing._FRESH_SECONDS", 3600)
-
-
 @pytest.mark.parametrize("is_async, commit_size", [(False, 1), (True, 100)])
 def test_round_trips_of_a_backlog(postgres_url: str, counts: Counter[str], is_async: bool, commit_size: int) -> None:
     pages: list[list[Committed]] = []
@@ -333,8 +327,7 @@ def test_backlog_costs_a_consumer_two_round_trips_for_each_event(postgres_url: s
     def intents(event: Committed) -> list[Intent]:
         return [Intent("last", lambda: trips.put(counts["trips"]))] if event.sequence == events else receipt(event)
 
-    # The saves of progress depend on the machine's speed.
-    with mock.patch("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", 3600), journal.open(postgres_url) as j:
+    with journal.open(postgres_url) as j:
         j.append_all("orders", [(str(number), number) for number in range(events)])
         counts.clear()
         BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
@@ -358,7 +351,6 @@ def test_event_costs_a_live_consumer_eight_round_trips(
         yield from ()
 
     with (
-        mock.patch("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", 3600),
         journal.open(postgres_url) as j,
         mock.patch.object(j._ctx, "wait", append_instead_of_waiting),
     ):

@@ -7,6 +7,8 @@ import pytest
 import journal
 from tests.integration.costs.calls import opened, receipt
 
+pytestmark = pytest.mark.usefixtures("no_timed_work")
+
 
 @pytest.mark.parametrize("concurrency", [1, 4])
 @pytest.mark.parametrize("is_async", [False, True])

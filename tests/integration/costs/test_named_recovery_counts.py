@@ -1,6 +1,5 @@
 """Statements and commits of `recover` with a name on PostgreSQL, compared with those of a saved number."""
 
-import math
 from collections import Counter
 from collections.abc import Callable
 
@@ -21,11 +20,8 @@ def with_number(call: Call) -> int:
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_name_costs_no_more_commits_and_at_most_one_more_statement(
-    new_postgres_url: Callable[[], str], counts: Counter[str], monkeypatch: pytest.MonkeyPatch, is_async: bool
+    new_postgres_url: Callable[[], str], counts: Counter[str], is_async: bool
 ) -> None:
-    # A long call also saves its progress once a second, which would make the counts depend on the machine's load.
-    monkeypatch.setattr("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", math.inf)
-
     def costs_by_backlog(recover: Callable[[Call], int]) -> dict[int, Counter[str]]:
         costs: dict[int, Counter[str]] = {}
         with opened(new_postgres_url(), is_async) as call:

@@ -1,6 +1,7 @@
 """What a request costs PostgreSQL if another process consumes its event."""
 
-import time
+import itertools
+import math
 from collections import Counter
 
 import pytest
@@ -10,32 +11,34 @@ from tests.integration.costs.calls import receipt
 from tests.support.threads import wait_until
 
 REQUESTS = 15
-IDLE_TRIPS_PER_SECOND = 20
-"""Ten polls, each of which takes a second round trip if the log has grown."""
 
 
 @pytest.mark.parametrize("concurrency, stream", [(1, None), (16, None), (1, "orders")])
-def test_ten_requests_a_second_take_at_most_17_round_trips_each(
+def test_announced_request_takes_few_round_trips_and_does_not_speed_up_the_polls(
     postgres_url: str, counts: Counter[str], concurrency: int, stream: str | None
 ) -> None:
+    op_ids = map(str, itertools.count())
     with (
         journal.open(postgres_url) as web,
         journal.open(postgres_url) as worker,
         worker.consumer("mail", intents=receipt, concurrency=concurrency, stream=stream),
     ):
+        watcher = worker._handle.watcher
+
+        def is_idle_after(position: int) -> bool:
+            return any(watch.cursor and watch.cursor.cursor >= position for watch in watcher._watches.copy())
 
         def place_order() -> int:
-            event = web.append("orders", "placed", op_id=str(time.monotonic_ns()))
-            time.sleep(0.1)
-            return event.position
+            position = web.append("orders", "placed", op_id=next(op_ids)).position
+            wait_until(lambda: is_idle_after(position))
+            return position
 
-        wait_until(lambda: place_order() and worker._handle.watcher._announced)
+        def polls_at_idle_rate() -> bool:
+            return max(watcher._found_at, watcher._unannounced_at) == -math.inf
+
+        wait_until(lambda: place_order() and watcher._announced and polls_at_idle_rate())
         counts.clear()
-        started = time.monotonic()
         for _ in range(REQUESTS):
             place_order()
-        trips = counts["trips"]
-        extra_seconds = time.monotonic() - started - REQUESTS * 0.1  # A slow machine has time for more idle polls.
-        web.wait_for_cursor("mail", web.head())
 
-    assert trips <= 17 * REQUESTS + IDLE_TRIPS_PER_SECOND * extra_seconds
+        assert counts["trips"] <= 12 * REQUESTS

@@ -1,6 +1,5 @@
 """A routine call reads neither the past actions on a cursor nor all of its refusals."""
 
-import math
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -15,10 +14,7 @@ from tests.integration.costs.calls import opened, receipt
 from tests.support.payouts import Payouts
 from tests.support.stubs import RecordingLogger, raising
 
-
-@pytest.fixture(autouse=True)
-def _without_timed_saves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.consumers.progress.cursor_rows.SAVE_SECONDS", math.inf)
+pytestmark = pytest.mark.usefixtures("no_timed_work")
 
 
 @pytest.mark.parametrize("is_async", [False, True])

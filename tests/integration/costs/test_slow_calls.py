@@ -14,6 +14,8 @@ import journal
 from journal import Committed, Intent, Retry
 from recovery.scheduling import scheduler
 
+pytestmark = pytest.mark.usefixtures("no_timed_work")
+
 QUICK_EVENTS = 50
 
 

@@ -1,5 +1,6 @@
 """What the reports for operators read while many events of a consumer wait."""
 
+import math
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +23,8 @@ Measure = Callable[[Path], dict[str, int]]
 @pytest.fixture
 def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
     """Return a function that counts the reads and the rows of each report."""
+    # The collector caches its counts if they were slow to read, which depends on the machine.
+    monkeypatch.setattr("journal.contrib.prometheus._UNCACHED_SECONDS_MAX", math.inf)
     work: Counter[str] = Counter()
 
     def count(method: str, size: Callable[[Any], int]) -> None:
@@ -84,7 +87,7 @@ def test_reports_read_a_bounded_part_of_the_failing_streams(tmp_path: Path, meas
     few, many, more = work
 
     assert max(more[name] / few[name] for name in few) < 10
-    # A scrape also counts the rows of the whole journal, unless that is slow enough to be cached.
+    # A scrape also counts the rows of the whole journal.
     assert max(more[name] - many[name] for name in few if name != "scrape") < 20
 
 
