@@ -15,15 +15,13 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from benchmarks.measure import Options, hide_creation_warnings
+from benchmarks.measure import CHECKOUT, Options, hide_creation_warnings
 
 SUITES = {
     "local": "local",
     "kill": "kill.suite",
-    "unit": "app.unit.suite",
-    "reactions": "app.reactions",
+    "unit": "unit.suite",
     "events": "events.suite",
-    "jobs": "app.jobs.suite",
     "order": "order",
     "tail": "tail",
     "tenants": "tenants",
@@ -34,16 +32,11 @@ SUITES = {
     "mirror": "mirror",
     "lock": "lock",
     "standby": "standby.suite",
-    "flow": "app.jobs.flow",
-    "service": "app.service",
-    "backlog": "app.jobs.backlog",
-    "retention": "app.jobs.retention",
 }
 """The module of each suite."""
 DEFAULT_SUITE = "local"
-SIMPLE_SUITES = {DEFAULT_SUITE, "kill", "reactions", "tail", "tenants"}
+SIMPLE_SUITES = {DEFAULT_SUITE, "kill", "tail", "tenants"}
 """These need only the library's own dependencies, and ignore `--rounds`."""
-CHECKOUT = Path(__file__).resolve().parents[1]
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
 
@@ -112,7 +105,7 @@ def main() -> None:
         type=float,
         action="append",
         metavar="MS",
-        help="milliseconds to add to each round trip to PostgreSQL in `events`, `jobs`, `recover` and `blocked`, "
+        help="milliseconds to add to each round trip to PostgreSQL in `events`, `recover` and `blocked`, "
         "or to its standby in `standby`; can be repeated (default: 0 and 2)",
     )
     # On many systems, /tmp is in memory.

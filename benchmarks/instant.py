@@ -1,4 +1,4 @@
-"""Compare the cost of appends and instant effects on local files, for the suites `local` and `reactions`."""
+"""Compare the cost of appends and instant effects on local files, for the default suite."""
 
 import tempfile
 import time

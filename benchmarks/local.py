@@ -18,8 +18,8 @@ from benchmarks import instant, measure, mirror, sustained, tail, tenants
 from benchmarks.events import workloads
 from benchmarks.events.workloads import BATCH_EVENTS, THREADS, Round
 from benchmarks.instant import EQUAL_PEER, JOURNAL, LOGGING, PEER, Workload, in_store
+from benchmarks.measure import CHECKOUT
 
-CHECKOUT = Path(__file__).resolve().parents[1]
 SHORT_SECONDS = 1
 """For the workloads whose rounds are short."""
 MIRROR_ROUND_SECONDS = 0.2

@@ -11,15 +11,12 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks import measure, servers
-from benchmarks.app.jobs.fleet import Load, fleet, new_location
 from benchmarks.events.stores import JournalStore
-from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, catch_up, reactions, take
+from benchmarks.events.workloads import BATCH_EVENTS, SMALL_EVENTS, catch_up, take
 from tests.support.postgres import Cluster, connect
 
 EVENTS = [(1, 1, 300), (8, 1, 800), (64, 1, 2_000), (1, 10, 2_000), (1, 100, 5_000)]
 """The threads, the events per call and the number of events of each row."""
-JOBS = [(1, 1, 40), (1, 8, 120), (1, 64, 400), (4, 64, 400)]
-"""The workers, their concurrency and the number of jobs of each row."""
 
 _PROBES = {
     ("apply_batch", "writer_lock IN EXCLUSIVE MODE;"): """
@@ -47,15 +44,15 @@ _LOGGED = re.compile(r"owner (\S+) held the lock for (\S+) seconds and (\d+) rec
 
 
 class Workload(NamedTuple):
-    """A row of a table. `run` stores `items` events or jobs in the journal at a URL, and returns their rate."""
+    """A row of a table. `run` stores that many `events` in the journal at a URL, and returns their rate."""
 
     label: str
-    items: int
+    events: int
     run: Callable[[str], float]
 
 
 class Round(NamedTuple):
-    """The items per second, the commits per item, and the mean records and seconds under the lock of a commit."""
+    """The events per second, the commits per event, and the mean records and seconds under the lock of a commit."""
 
     rate: float
     commits: float
@@ -73,7 +70,7 @@ def _add_probes(location: str) -> None:
 
 
 def _round(cluster: Cluster, workload: Workload) -> Round:
-    with new_location(cluster) as location, (cluster.directory / "server.log").open() as log:
+    with servers.new_location(cluster) as location, (cluster.directory / "server.log").open() as log:
         journal.open(location).close()
         _add_probes(location)
         log.read()
@@ -85,7 +82,7 @@ def _round(cluster: Cluster, workload: Workload) -> Round:
             sizes.append(int(records))
             times.append(float(seconds))
         owners.add(owner)
-    return Round(rate, len(commits) / workload.items, mean(sizes), mean(times))
+    return Round(rate, len(commits) / workload.events, mean(sizes), mean(times))
 
 
 def _append(events: Sequence[Any], threads: int, batch: int, location: str) -> float:
@@ -99,8 +96,8 @@ def _append(events: Sequence[Any], threads: int, batch: int, location: str) -> f
         return len(events) / (time.perf_counter() - started)
 
 
-def _print(options: measure.Options, cluster: Cluster, item: str, caption: str, workloads: list[Workload]) -> None:
-    measure.progress(f"The lock, per {item}")
+def _print(options: measure.Options, cluster: Cluster, caption: str, workloads: list[Workload]) -> None:
+    measure.progress(caption)
     cases = {workload.label: partial(_round, cluster, workload) for workload in workloads}
     rows = []
     for label, rounds in measure.in_rounds(cases, options.rounds).items():
@@ -113,7 +110,7 @@ def _print(options: measure.Options, cluster: Cluster, item: str, caption: str, 
             "Load",
             "Records per commit",
             "ms of lock per commit",
-            f"Commits per {item}",
+            "Commits per event",
             "Ceiling per second",
             "Rate reached",
         ],
@@ -128,7 +125,7 @@ def _events(options: measure.Options, cluster: Cluster) -> None:
             events = take(samples, count // 10 if options.quick else count)
             label = f"{kind}, {batch} per call, threads: {threads}"
             workloads.append(Workload(label, len(events), partial(_append, events, threads, batch)))
-    _print(options, cluster, "event", "Events that one process appends, each call to a new stream.", workloads)
+    _print(options, cluster, "Events that one process appends, each call to a new stream.", workloads)
 
 
 def _consume(location: str) -> float:
@@ -136,31 +133,10 @@ def _consume(location: str) -> float:
         return catch_up(store, SMALL_EVENTS, effects=True)()
 
 
-def _react(location: str) -> float:
-    with closing(JournalStore(location)) as store:
-        return reactions(store, SMALL_EVENTS)()
-
-
 def _backlogs(options: measure.Options, cluster: Cluster) -> None:
-    workloads = [
-        Workload("`consume`", BATCH_EVENTS, _consume),
-        Workload("A reaction, `concurrency=8`", BATCH_EVENTS, _react),
-    ]
+    workloads = [Workload("`consume`", BATCH_EVENTS, _consume)]
     caption = f"A backlog of {BATCH_EVENTS} events with one effect each. The few commits that set it up count too."
-    _print(options, cluster, "event", caption, workloads)
-
-
-def _jobs(options: measure.Options, cluster: Cluster) -> None:
-    with fleet(max(workers for workers, _, _ in JOBS) + 1) as processes:
-        workloads = []
-        for workers, concurrency, count in JOBS:
-            load = Load("journal", "effects", count // 5 if options.quick else count, workers, concurrency)
-            label = f"`concurrency={concurrency}`, workers: {workers}"
-            workloads.append(Workload(label, load.jobs, partial(processes.serve, load)))
-        caption = (
-            "Jobs of three effects. Another process submits each singly, from as many threads as a worker has slots."
-        )
-        _print(options, cluster, "job", caption, workloads)
+    _print(options, cluster, caption, workloads)
 
 
 def run(options: measure.Options) -> None:
@@ -168,6 +144,6 @@ def run(options: measure.Options) -> None:
     if not servers.has_postgres():
         return
     with servers.primary(options.disk) as cluster:
-        for name, part in (("events", _events), ("backlogs", _backlogs), ("jobs", _jobs)):
+        for name, part in (("events", _events), ("backlogs", _backlogs)):
             if options.selects(name):
                 part(options, cluster)

@@ -19,14 +19,12 @@ from typing import Any, TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
+CHECKOUT = Path(__file__).resolve().parents[1]
 RATIO_COLUMN = "Ratio, min / median / max"
 _REQUIREMENTS = {
-    "absurd-sdk": "absurd-sdk absurdctl",
     "apscheduler": "'apscheduler[sqlalchemy]<4'",
     "eventsourcing": "'eventsourcing<10'",
-    "pgqueuer": "'pgqueuer[asyncpg]'",
     "psycopg": "'psycopg[binary,pool]'",
-    "starlette": "'.[ui,http]'",
 }
 """The arguments of `pip install` for the optional packages that need more than their name."""
 

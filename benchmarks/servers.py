@@ -1,10 +1,12 @@
 """A private PostgreSQL cluster, its standby, and a relay that adds network latency."""
 
 import os
+import secrets
 import select
 import selectors
 import shutil
 import socket
+import tempfile
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -43,6 +45,19 @@ def primary(directory: Path) -> Iterator[postgres.Cluster]:
         yield cluster
     finally:
         cluster.stop()
+
+
+@contextmanager
+def new_location(place: postgres.Cluster | Path) -> Iterator[str]:
+    """Provide a new directory in a directory, or a new database on a server."""
+    if isinstance(place, Path):
+        with tempfile.TemporaryDirectory(dir=place) as directory:
+            yield directory
+        return
+    name = f"run_{secrets.token_hex(4)}"
+    postgres.sql(place.url, f"CREATE DATABASE {name}")
+    yield place.url.removesuffix("postgres") + name
+    postgres.sql(place.url, f"DROP DATABASE {name} WITH (FORCE)")
 
 
 @contextmanager

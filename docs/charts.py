@@ -1,4 +1,4 @@
-"""Draw docs/peers.svg from the saved output of `python -m benchmarks events` and `python -m benchmarks jobs`."""
+"""Draw docs/peers.svg from the saved output of `python -m benchmarks events`."""
 
 import pathlib
 import re
@@ -25,7 +25,6 @@ EVENT_WORKLOADS = {
     "project, in memory": "`project`",
 }
 """The label of each row in the chart, and in the benchmark's output."""
-WORKERS = {"1 worker": 1, "4 workers": 4}
 
 WIDTH = 800
 MARGIN = 20
@@ -62,7 +61,7 @@ text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 
 
 class Rates(NamedTuple):
-    """The events or jobs per second in one workload. The peer has a rate for each setting, its default first."""
+    """The events per second in one workload. The peer has a rate for each setting, its default first."""
 
     own: float
     peers: list[float]
@@ -78,32 +77,21 @@ class Column(NamedTuple):
 def render(results: pathlib.Path) -> str:
     """Return the chart for a directory of results."""
     events = (results / "events.md").read_text(encoding="utf-8")
-    jobs = (results / "jobs.md").read_text(encoding="utf-8")
     stores = list(event_columns(events))
-    panels = [
-        ("Events per second", [find(r"(eventsourcing \S+) uses", events), "The same with functions"], stores),
-        ("Jobs per second", [find(r"\| (dbos \S+)", jobs).upper()], [*job_columns(jobs), limit_column(jobs)]),
-    ]
-
-    elements: list[str] = []
-    y = 0
-    for title, peers, columns in panels:
-        elements += header(title, peers, y)
-        y += HEADER_HEIGHT
-        elements += grid(columns, y)
-        y += row_height(columns) * len(columns[0].rows)
+    peers = [find(r"(eventsourcing \S+) uses", events), "The same with functions"]
+    elements = [*header(peers), *grid(stores, HEADER_HEIGHT)]
+    y = HEADER_HEIGHT + row_height(stores) * len(EVENT_WORKLOADS)
 
     machine = events.partition(";")[0]
-    versions = {find(r"Measured with version (\S+)", output) for output in (events, jobs)}
+    version = find(r"Measured with version (\S+)", events)
     caption = (
-        f"Version {' and '.join(sorted(versions))}, with logging off. These rates are not sustained: "
-        "most rounds last under a second for events, and a few seconds for jobs. "
+        f"Version {version}, with logging off. These rates are not sustained: "
+        "most rounds last under a second. "
         "Longer is better, and each group of bars has its own scale. Times are round trips to the server. "
         "Events have about 60 bytes, and a rebuild uses no snapshot. "
         "A slower disk favours SQLite, which flushes once for each commit; LMDB flushes twice. "
         "With POSTGRES_ENABLE_DB_FUNCTIONS, eventsourcing takes no table lock, and a reader can skip events. "
         f"{wins(stores)} "
-        "A job runs a step, two effects and a short sleep, or two 50 ms calls under a full concurrency limit. "
         f"Only effect-journal records a call before it runs. Medians, with {machine}, which also run PostgreSQL."
     )
     for words in textwrap.wrap(caption, CAPTION_CHARS_MAX):
@@ -134,33 +122,10 @@ def wins(columns: list[Column]) -> str:
     functions = sum(rates.own > rates.peers[-1] for rates in rows)
     both = sum(rates.own > max(rates.peers) for rates in rows)
     return (
-        f"Of the {len(rows)} comparisons of events other than the command, "
+        f"Of the {len(rows)} comparisons other than the command, "
         f"effect-journal wins {default} against the default, "
         f"{functions} against the functions and {both} against both."
     )
-
-
-def job_columns(output: str) -> Iterator[Column]:
-    """Yield the rates of the realistic job at each distance from the server."""
-    for section in output.split("\nJobs per second from a backlog")[1:]:
-        peer = find(r"\| (dbos \S+)", section)
-        rows = {}
-        for label, workers in WORKERS.items():
-            _, own_rate, peer_rate, *_ = cells(f"{peer} | realistic | {workers}", section)
-            rows[label] = Rates(number(own_rate), [number(peer_rate)])
-        yield Column(f"PostgreSQL, {round_trip(section)}", rows)
-
-
-def limit_column(output: str) -> Column:
-    """Return the rates of jobs under a full concurrency limit."""
-    rows = {}
-    for label, workers in WORKERS.items():
-        section = find(rf"(?s)Workers: {workers},(.*)", output)
-        own_rate = find(r"Jobs per second, journal .*\*\*(.+)\*\*", section)
-        peer_rate = find(r"Jobs per second, dbos .*\*\*(.+)\*\*", section)
-        rows[label] = Rates(number(own_rate), [number(peer_rate)])
-    conditions = find(r"Workers: (.*)", output)
-    return Column(f"Full limit, {round_trip(conditions)}", rows)
 
 
 def round_trip(section: str) -> str:
@@ -187,24 +152,24 @@ def number(cell: str) -> float:
     return float(cell.replace(",", ""))
 
 
-def header(title: str, peers: list[str], y: int) -> Iterator[str]:
-    """Yield the title and the legend of a panel."""
-    yield text(MARGIN, y + 30, title, "title")
+def header(peers: list[str]) -> Iterator[str]:
+    """Yield the title and the legend."""
+    yield text(MARGIN, 30, "Events per second", "title")
     x = COLUMNS_LEFT
     for label, style in zip(("effect-journal", *peers), BAR_STYLES, strict=False):
-        yield bar(x, y + 19, BAR_HEIGHT, style)
-        yield text(x + 18, y + 30, label)
+        yield bar(x, 19, BAR_HEIGHT, style)
+        yield text(x + 18, 30, label)
         x += COLUMN_WIDTH
 
 
 def row_height(columns: list[Column]) -> int:
-    """Return the height that a panel's largest group of bars needs."""
+    """Return the height that the largest group of bars needs."""
     bars = 1 + max(len(rates.peers) for column in columns for rates in column.rows.values())
     return bars * (BAR_HEIGHT + 1) + ROW_GAP
 
 
 def grid(columns: list[Column], y: int) -> Iterator[str]:
-    """Yield the labels, the headings and the bars of a panel."""
+    """Yield the labels, the headings and the bars."""
     for row, label in enumerate(columns[0].rows):
         yield text(MARGIN, y + row * row_height(columns) + 17, label)
     x = COLUMNS_LEFT

@@ -15,8 +15,8 @@ from typing import Any
 
 from benchmarks import measure
 from benchmarks.events import sampler
+from benchmarks.measure import CHECKOUT
 
-CHECKOUT = Path(__file__).resolve().parents[2]
 SAMPLES_PER_ROUND = 12
 IMPORTS_PER_ROUND = 3
 _TIMED_IMPORT = "import time; started = time.process_time(); import journal; print(time.process_time() - started)"

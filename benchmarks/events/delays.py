@@ -1,4 +1,4 @@
-"""The time from a write until a follower, a reaction or a read model in another process has its event."""
+"""The time from a write until a follower, a consumer or a read model in another process has its event."""
 
 import itertools
 import multiprocessing
@@ -13,7 +13,7 @@ from benchmarks.events.stores import COUNT
 from benchmarks.events.systems import open_store
 from benchmarks.events.workloads import SMALL_EVENTS, TIMEOUT_SECONDS, Round, check, take
 
-Role = Literal["follower", "reaction", "read model"]
+Role = Literal["follower", "consumer", "read model"]
 
 
 @contextmanager
@@ -58,7 +58,8 @@ def _report_arrivals(system: str, location: str, role: Role, sender: Connection)
     if role == "follower":
         for event in store.follow():
             report(event)
+    elif role == "consumer":
+        store.consume(report)
     else:
-        declare = store.use_reaction if role == "reaction" else store.use_read_model
-        declare(report)
+        store.use_read_model(report)
         store.serve()

@@ -19,10 +19,12 @@ from benchmarks import measure
 from benchmarks.events.stores import COUNT, JournalStore
 from benchmarks.events.totals import Totals
 from benchmarks.events.workloads import SMALL_EVENTS, STREAM_EVENTS, check
+from journal.contrib.sql import ReadModel
 from tests.support.postgres import sql
 
 BATCH_STREAMS = 40
 COMMANDS = 100
+_REBUILD_SECONDS_MAX = 3_600
 _SIZE = """
 SELECT sum(pg_total_relation_size(oid)) FROM pg_class
 WHERE relkind = 'r' AND relnamespace = current_schema::regnamespace
@@ -122,13 +124,13 @@ def _command_ms(location: str, count: int) -> float:
 
 
 def _rebuild_seconds(location: str, count: int, disk: Path) -> float:
-    with tempfile.TemporaryDirectory(dir=disk) as directory, closing(journal.App(location)) as app:
+    with tempfile.TemporaryDirectory(dir=disk) as directory, journal.open(location) as j:
         totals = Totals(directory)
-        declare = app.read_model(totals.connect, reset=totals.reset, name="totals")
-        model = declare(lambda db, event: totals.apply(db, event.data))
-        app.journal.head()  # Connect before the time starts.
+        model = ReadModel("totals", totals.connect, lambda db, event: totals.apply(db, event.data), reset=totals.reset)
+        head = j.head()
         started = time.perf_counter()
-        model.rebuild()
+        with model.running(j):  # Its first start is a rebuild.
+            j.wait_for_cursor("totals", head, timeout=_REBUILD_SECONDS_MAX)
         seconds = time.perf_counter() - started
         if totals.count() != count:
             raise RuntimeError(f"the read model has {totals.count()} events instead of {count}")

@@ -20,7 +20,7 @@ from eventsourcing.persistence import Notification, Tracking
 from eventsourcing.projection import ApplicationSubscription
 
 from benchmarks.events.peer_effects import Effects, EffectsWithSharedCommits
-from benchmarks.events.stores import PAGE_EVENTS, SLOTS, SNAPSHOT_EVERY, Store
+from benchmarks.events.stores import PAGE_EVENTS, SNAPSHOT_EVERY, Store
 from benchmarks.events.totals import Totals
 
 
@@ -134,13 +134,14 @@ class EventSourcing(Store):
                 counter.add(event)
         self._app.save(*counters)  # Only loading an aggregate caches it.
 
-    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
-        def react(page: list[tuple[int, Any]]) -> None:
+    def consume(self, send: Callable[[Any], object]) -> None:
+        def send_page(page: list[tuple[int, Any]]) -> None:
             for position, event in page:
                 send(event)
                 self._tracking.insert_tracking(Tracking(self._app.name, position))
 
-        self._handle_page = react
+        self._handle_page = send_page
+        self.serve()
 
     def use_read_model(self, report: Callable[[Any], object]) -> Totals:
         totals = Totals(self._location)
@@ -186,12 +187,6 @@ class EventSourcingWithIntents(EventSourcing):
 
     def send_new(self, send: Callable[[Any], object]) -> None:
         self._effects.send = send
-        self.drain()
-
-    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
-        self._effects.send = send
-
-    def drain(self) -> None:
         self._effects.pull_and_process(self._app.name)
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
 """A process that takes short samples of CPU time for `benchmarks.events.baseline`.
 
 It also runs the baseline's library, so it uses only the API that both versions have, and no other benchmark.
-Each workload yields the CPU seconds for one call, event or job, over a sample of about 20 ms.
+Each workload yields the CPU seconds for one call or event, over a sample of about 20 ms.
 """
 
 import itertools
@@ -20,7 +20,6 @@ from typing import Any
 import msgspec
 
 import journal
-from journal.testing import ManualClock
 
 Samples = Generator[float, None, None]
 Workloads = dict[str, Callable[[str], Samples]]
@@ -28,7 +27,6 @@ Workloads = dict[str, Callable[[str], Samples]]
 EVENT = {"type": "deposited", "cents": 100, "reference": "payment-100"}
 COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
 CALLS = 20
-JOBS = 5
 REBUILD_EVENTS = 400
 
 
@@ -124,8 +122,7 @@ def _recover(location: str) -> Samples:
         return "receipt"
 
     def intents(committed: journal.Committed) -> list[journal.Intent]:
-        # Version 1.0.0rc3, which can be the baseline, passes an argument to the lookup.
-        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda *_: None)]
+        return [journal.Intent(committed.effect_key("send"), run=send, reconcile=lambda: None)]
 
     def recover(cursor: int) -> int:
         sent.clear()
@@ -139,38 +136,12 @@ def _recover(location: str) -> Samples:
             yield _cpu_seconds(recover, [head], CALLS) / CALLS
 
 
-def _job(location: str, *, sleeps: bool) -> Samples:
-    clock = ManualClock()
-    with closing(journal.App(location, concurrency=1, clock=clock)) as app:
-        price = app.step(name="price")(lambda: 1)
-        call = app.effect(name="call")(lambda name: name)
-
-        @app.handler
-        def work(number: int) -> None:
-            price()
-            call("charge")
-            if number == JOBS - 1:
-                clock.advance(1)  # The last job wakes the others, so that the same worker resumes them.
-            elif sleeps:
-                app.sleep("nap", 1)
-            call("ship")
-
-        def run(batch: int) -> int:
-            work.submit_all((f"{batch}/{number}", number) for number in range(JOBS))
-            return app.recover().completed
-
-        for batch in itertools.count():
-            yield _cpu_seconds(run, [batch], JOBS) / JOBS
-
-
 CALLS_COMPARED: Workloads = {
     "`append`": _append,
     "`load`, cached": _load_cached,
     "`load` of 10 events, not cached": _load_uncached,
     "`read` of 50 events": _read,
     "`recover`, for each new effect": _recover,
-    "A job with a step and two effects": partial(_job, sleeps=False),
-    "The same with a short sleep": partial(_job, sleeps=True),
 }
 STATES_COMPARED: Workloads = {
     f"`load` of a list that grows to {REBUILD_EVENTS} items, for each event": (

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
-from functools import cached_property, partial, reduce
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +19,10 @@ from msgspec.json import decode, encode
 
 import journal
 from benchmarks.events.totals import Totals
+from journal.contrib import sql
 
 SNAPSHOT_EVERY = 100
 """The journal's default."""
-SLOTS = 8
-"""The default `concurrency` of an app."""
 PAGE_EVENTS = 1_000
 """The size of a page of the log. In `eventsourcing`, the default of 10 would make reading it slow."""
 
@@ -108,11 +107,8 @@ class Store(ABC):
         """Run a command that loads a stream and appends to it, and return the number of earlier events."""
         return self.load_and_append(stream, event)
 
-    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
-        """Make `drain` and `serve` call `send` with each new event, and record that they have done so.
-
-        Only the journal uses `slots` and `is_async`.
-        """
+    def consume(self, send: Callable[[Any], object]) -> None:
+        """Run the consumer of `consuming` forever. It also handles the events of other processes."""
         raise NotImplementedError
 
     def use_read_model(self, report: Callable[[Any], object]) -> Totals:
@@ -120,11 +116,11 @@ class Store(ABC):
         raise NotImplementedError
 
     def drain(self) -> None:
-        """Run the reaction or the read model until it has handled all events."""
+        """Run the read model until it has handled all events."""
         raise NotImplementedError
 
     def serve(self) -> None:
-        """Run the reaction or the read model forever."""
+        """Run the read model forever."""
         raise NotImplementedError
 
 
@@ -142,10 +138,11 @@ def intents(send: Callable[[Any], object], committed: journal.Committed) -> list
 class JournalStore(Store):
     """The journal, on LMDB or PostgreSQL."""
 
+    _read_model: sql.ReadModel
+
     def __init__(self, location: str) -> None:
         self._location = location
         self._checkpoint = 0
-        self._slots = SLOTS
         self._journal = journal.open(location)
         self._resources = ExitStack()
 
@@ -185,7 +182,10 @@ class JournalStore(Store):
         self._journal.append_across(operations, expected=dict.fromkeys(streams, expected))
 
     def consuming(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
-        return self._running(partial(self._journal.consume, "mail", intents=partial(intents, send), start="beginning"))
+        return self._running(partial(self.consume, send))
+
+    def consume(self, send: Callable[[Any], object]) -> None:
+        self._journal.consume("mail", intents=partial(intents, send), start="beginning")
 
     def consuming_live(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
         return self.consuming(send)
@@ -226,38 +226,6 @@ class JournalStore(Store):
         (committed,) = self._journal.execute(_count_event, stream, event, key=uuid.uuid4())
         return committed.sequence - 1
 
-    @cached_property
-    def _app(self) -> "journal.App":  # Without the quotes, the default suite would import `App`.
-        self._journal.close()  # A process can open a directory only once.
-        app = self._resources.enter_context(closing(journal.App(self._location, events=dict, concurrency=self._slots)))
-        self._journal = app.journal
-        return app
-
-    def use_reaction(self, send: Callable[[Any], object], *, slots: int = SLOTS, is_async: bool = False) -> None:
-        self._slots = slots
-        if is_async:
-            self._declare_async_reaction(send)
-        else:
-            self._declare_reaction(send)
-
-    def _declare_async_reaction(self, send: Callable[[Any], object]) -> None:
-        @self._app.effect
-        async def mail(event: Any) -> None:
-            send(event)
-
-        @self._app.reaction(dict, name="react", start="beginning")
-        async def react(committed: journal.Committed) -> None:
-            await mail(committed.data)
-
-    def _declare_reaction(self, send: Callable[[Any], object]) -> None:
-        @self._app.effect
-        def mail(event: Any) -> None:
-            send(event)
-
-        @self._app.reaction(dict, name="react", start="beginning")
-        def react(committed: journal.Committed) -> None:
-            mail(committed.data)
-
     def use_read_model(self, report: Callable[[Any], object]) -> Totals:
         totals = Totals(self._location)
         connection = self._resources.enter_context(closing(totals.connect()))
@@ -271,19 +239,20 @@ class JournalStore(Store):
             while applied:
                 report(applied.popleft())
 
-        @self._app.read_model(borrow, reset=totals.reset)
         def count(db: Any, committed: journal.Committed) -> None:
             totals.apply(db, committed.data)
             applied.append(committed.data)
 
+        self._read_model = sql.ReadModel("totals", borrow, count, reset=totals.reset)
         return totals
 
     def drain(self) -> None:
-        self._app.recover()
+        with self._read_model.running(self._journal):
+            self._journal.wait_for_cursor("totals", self._journal.head())
 
     def serve(self) -> None:
-        with self._app.worker():
-            threading.Event().wait()
+        with self._read_model.running(self._journal) as running:
+            running.result()
 
     def close(self) -> None:
         self._resources.close()

@@ -49,7 +49,6 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("recover", "`recover`, settled events", partial(workloads.recover, settled=True)),
     ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
     ("project", "`project`", partial(workloads.catch_up, effects=False, count=workloads.PROJECTED_EVENTS)),
-    ("reactions", "Reactions, one effect per event", workloads.reactions),
     ("sql", "SQL read model, one statement per event", workloads.read_model),
 ]
 """The name for `--only`, the label and the function of each row."""
@@ -58,8 +57,8 @@ MISSING_PARTS = {
     "journal": set(),
     "eventsourcing": {"recover"},
     "eventsourcing with functions": {"recover"},
-    "SQLite": {"across", "command", "consume", "project", "reactions", "sql"},
-    "bare LMDB": {"across", "command", "consume", "project", "reactions", "sql", "recover"},
+    "SQLite": {"across", "command", "consume", "project", "sql"},
+    "bare LMDB": {"across", "command", "consume", "project", "sql", "recover"},
 }
 
 
@@ -148,12 +147,10 @@ class Comparison:
 
     def _latency(self) -> None:
         rows = [
-            self._delays("To the effect of its reaction", "reaction"),
+            self._delays("To the start of its effect", "consumer"),
             self._delays("To the commit of its read model", "read model"),
         ]
-        self._print(
-            "Milliseconds from the start of a command, with a worker in another process. Lower is better.", rows
-        )
+        self._print("Milliseconds from the start of a command, which another process handles. Lower is better.", rows)
 
     def _delays(self, label: str, role: delays.Role) -> list[str]:
         self._progress(f"Delay of a {role}")

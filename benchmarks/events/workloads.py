@@ -1,4 +1,4 @@
-"""The workloads of the `events`, `local` and `reactions` suites.
+"""The workloads of the `events` and `local` suites.
 
 Each prepares an empty store, and returns a function that runs one round and returns the events per second. A round
 checks its results outside the measured time. `samples` are the events to store, which are repeated as needed.
@@ -15,7 +15,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, SLOTS, Store
+from benchmarks.events.stores import COPIED_ITEMS, COUNT, ITEMS, Store
 
 Round = Callable[[], float]
 
@@ -225,26 +225,6 @@ def live(store: Store, samples: Sequence[Any], *, in_background: bool) -> Round:
     return run
 
 
-def reactions(
-    store: Store, samples: Sequence[Any], *, count: int = BATCH_EVENTS, slots: int = SLOTS, is_async: bool = False
-) -> Round:
-    """Run a reaction with one effect for each event of a backlog. Each event has its own stream."""
-    events, numbers = itertools.cycle(samples), itertools.count()
-    sent: list[Any] = []
-    store.use_reaction(sent.append, slots=slots, is_async=is_async)
-    store.drain()
-
-    def run() -> float:
-        sent.clear()
-        event = next(events)
-        store.append_across([f"stream-{next(numbers)}" for _ in range(count)], event, 0)
-        seconds = _drain_seconds(store)
-        check(store, sent, [event] * count)
-        return count / seconds
-
-    return run
-
-
 def read_model(store: Store, samples: Sequence[Any]) -> Round:
     """Apply a backlog to a SQL table, with one statement for each event."""
     events, numbers = take(samples, SQL_EVENTS), itertools.count(1)
@@ -254,17 +234,13 @@ def read_model(store: Store, samples: Sequence[Any]) -> Round:
     def run() -> float:
         number = next(numbers)
         store.append(f"stream-{number}", events, 0)
-        seconds = _drain_seconds(store)
+        started = time.perf_counter()
+        store.drain()
+        seconds = time.perf_counter() - started
         check(store, totals.count(), number * len(events))
         return len(events) / seconds
 
     return run
-
-
-def _drain_seconds(store: Store) -> float:
-    started = time.perf_counter()
-    store.drain()
-    return time.perf_counter() - started
 
 
 def recover(store: Store, samples: Sequence[Any], *, settled: bool, count: int = BATCH_EVENTS) -> Round:

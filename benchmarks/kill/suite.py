@@ -11,7 +11,6 @@ from pathlib import Path
 from benchmarks.kill.bank import CASES, Bank
 from benchmarks.measure import Options, installed_version, print_table, progress
 
-OURS = {"app": "effect-journal, `@app.effect`", "intent": "effect-journal, `Intent`"}
 PEERS = {"dbos": "DBOS", "eventsourcing": "`eventsourcing`"}
 TIMEOUT_SECONDS = 120
 """A process needs a few seconds. This only ends one that hangs."""
@@ -60,7 +59,7 @@ def _kill_and_restart(disk: Path, part: str, system: str) -> str:
 
 def run(options: Options) -> None:
     """Print one row for each case, and one column for each installed system."""
-    systems = dict(OURS)
+    systems = {"journal": "effect-journal"}
     for package, title in PEERS.items():
         if version := installed_version(package):
             systems[package] = f"{title} {version}"

@@ -65,7 +65,7 @@ def _selected(options: measure.Options, store: str) -> dict[str, Workload]:
 
 def _compare(options: measure.Options, checkout: Path, store: str, locate: Callable[[str], str]) -> None:
     rate_rows, cpu_rows, commit_rows = [], [], []
-    with baseline.started(checkout.resolve(), sampler) as old, baseline.started(baseline.CHECKOUT, sampler) as new:
+    with baseline.started(checkout.resolve(), sampler) as old, baseline.started(measure.CHECKOUT, sampler) as new:
         for label, workload in _selected(options, store).items():
             measure.progress(f"{store}: {label}")
             before_us, after_us = _microseconds(options, workload, [old, new], locate)

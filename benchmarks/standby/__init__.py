@@ -1,1 +1,1 @@
-"""Writers on PostgreSQL with a synchronous standby, while a worker listens for their notices."""
+"""Writers on PostgreSQL with a synchronous standby, while a consumer listens for their notices."""

@@ -1,10 +1,10 @@
-"""The functions that run in the processes of the writers and the worker, with either version's library."""
+"""The functions that run in the processes of the writers and the consumer, with either version's library."""
 
 import itertools
 import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 import journal
@@ -17,29 +17,19 @@ class Deposited:
     cents: int
 
 
-@dataclass
-class Closed:
-    """The event for which the worker waits in vain, so that it reads every event but runs no job."""
-
-
 _resources = ExitStack()
 _journals: dict[str, journal.Journal] = {}
 
 
-def start_worker(location: str) -> None:
-    """Run a worker until `close`."""
-    app = _resources.enter_context(closing(journal.App(location, events=Deposited | Closed)))
-
-    @app.reaction(Closed)
-    def say_goodbye(_: journal.Committed[Closed]) -> None:
-        pass
-
-    _resources.enter_context(app.worker())
+def start_consumer(location: str) -> None:
+    """Run a consumer until `close`. It reads every event, but has no effects."""
+    opened = _resources.enter_context(journal.open(location, events=Deposited))
+    _resources.enter_context(opened.consumer("listener", intents=lambda _: []))
 
 
 def connect(location: str) -> None:
     """Open a journal for `append`, until `close`."""
-    _journals[location] = _resources.enter_context(journal.open(location, events=Deposited | Closed))
+    _journals[location] = _resources.enter_context(journal.open(location, events=Deposited))
 
 
 def append(location: str, threads: int, starts_at: float, ends_at: float) -> int:
@@ -66,6 +56,6 @@ def append(location: str, threads: int, starts_at: float, ends_at: float) -> int
 
 
 def close() -> None:
-    """Stop this process's worker, or close its journal."""
+    """Stop this process's consumer, or close its journal."""
     _resources.close()
     _journals.clear()

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks import measure, servers
-from benchmarks.app.jobs.fleet import CHECKOUT, new_location
-from benchmarks.app.unit.load import prepare_process
+from benchmarks.measure import CHECKOUT
 from benchmarks.standby import clients
+from benchmarks.unit.load import prepare_process
 from tests.support.postgres import Cluster
 
 WRITERS = 16
@@ -28,7 +28,7 @@ _ROUND_SECONDS = 1.0
 class Processes(NamedTuple):
     """The processes that run the library of one checkout."""
 
-    worker: ProcessPoolExecutor
+    consumer: ProcessPoolExecutor
     writers: list[ProcessPoolExecutor]
 
 
@@ -58,7 +58,7 @@ def run(options: measure.Options) -> None:
                     cells = measure.compare(rates["now"], rates["baseline"])
                     rows.append([f"{writers} {shape}", f"{milliseconds:g}", *cells])
     measure.print_table(
-        "Single appends per second on PostgreSQL with a synchronous standby, while a worker runs in another process. "
+        "Single appends per second on PostgreSQL with a synchronous standby, while a consumer runs in another process. "
         f"{measure.flush_time(options.disk)}",
         ["Writers", "Delay of the standby, ms", "Now", "Baseline", measure.RATIO_COLUMN],
         rows,
@@ -69,8 +69,8 @@ def run(options: measure.Options) -> None:
 def _started(checkout: Path, writers: int) -> Iterator[Processes]:
     with ExitStack() as stack:
         new_process = partial(ProcessPoolExecutor, 1, get_context("spawn"), prepare_process, (checkout,))
-        worker = stack.enter_context(new_process())
-        yield Processes(worker, [stack.enter_context(new_process()) for _ in range(writers)])
+        consumer = stack.enter_context(new_process())
+        yield Processes(consumer, [stack.enter_context(new_process()) for _ in range(writers)])
 
 
 def _measure(
@@ -78,12 +78,12 @@ def _measure(
 ) -> dict[str, list[float]]:
     with ExitStack() as stack:
         cases = {}
-        for version, (worker, writers) in versions.items():
+        for version, (consumer, writers) in versions.items():
             processes = writers if shape == "processes" else writers[:1]
             threads = len(writers) // len(processes)
-            location = stack.enter_context(new_location(cluster))
-            stack.callback(_call, [worker, *processes], clients.close)
-            _call([worker], clients.start_worker, location)
+            location = stack.enter_context(servers.new_location(cluster))
+            stack.callback(_call, [consumer, *processes], clients.close)
+            _call([consumer], clients.start_consumer, location)
             _call(processes, clients.connect, location)
             cases[version] = partial(_rate, processes, location, threads)
         if not options.quick:

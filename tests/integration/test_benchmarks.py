@@ -19,7 +19,6 @@ from benchmarks.instant import EQUAL_PEER, SHARING_PEER
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
 EFFECTS = ["Effects in `consume`", "One live event, in a consumer", "One live event, in the caller"]
-REACTIONS = {"Effects in reactions", "Effects in reactions, 32 slots", "Effects in reactions, `async def`"}
 START = "Process start to first `recover`"
 PHASES = ["First", "Steady", "Restart", "Drain"]
 TENANT_TARGETS = "The journal's targets for the healthy tenants."
@@ -45,14 +44,10 @@ def compared_rows(output: str, caption: str, containing: str = "") -> set[str]:
     return {row.split("|")[1].strip() for row in table.splitlines() if " / **" in row and containing in row}
 
 
-def test_default_suite_needs_neither_other_packages_nor_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
-
+def test_default_suite_needs_no_other_packages(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert " journal._core" in result.stderr
-    assert " journal.app" not in result.stderr
     assert "1 of 9: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
@@ -90,14 +85,14 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 
 
 @pytest.mark.slow(nightly=True)
-def test_reactions_suite_reports_each_row_in_each_table(tmp_path: Path) -> None:
-    result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "reactions")
+@pytest.mark.usefixtures("postgres_server")
+def test_unit_suite_compares_a_whole_request_with_both_peers() -> None:
+    command = [sys.executable, "-m", "benchmarks", "unit", "--quick", "--only", "single"]
 
-    assert result.returncode == 0, result.stderr
-    assert compared_rows(result.stdout, "without INFO lines") == REACTIONS
-    assert compared_rows(result.stdout, "Equal work", "Two") == REACTIONS
-    assert compared_rows(result.stdout, "Equal work", "One, shared") == REACTIONS
-    assert compared_rows(result.stdout, "The cost of logging") == REACTIONS
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    assert compared_rows(output, "One at a time", "LMDB") == {"journal"}
+    assert compared_rows(output, "One at a time", "PostgreSQL") == {"journal", "dbos", "eventsourcing"}
 
 
 @pytest.mark.parametrize("system", [EQUAL_PEER, SHARING_PEER])
@@ -160,7 +155,7 @@ def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -
 
     assert result.returncode == 0, result.stderr
     assert "run `pip install dbos`" in result.stdout
-    assert "| No key, but a lookup | 1 | 1 |\n" in result.stdout
+    assert "| No key, but a lookup | 1 |\n" in result.stdout
 
 
 @pytest.mark.slow(nightly=True)

@@ -72,7 +72,7 @@ def test_every_ratio_to_the_previous_release_is_quoted() -> None:
 
 def test_charges_after_a_kill_match() -> None:
     # test_readme_service.py checks the column for `idempotent=False`.
-    results = [[cell.removesuffix(" (2 requests)") for cell in row[2:]] for row in saved("kill", "The charges")]
+    results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
     neither, _, key, expired_key, lookup, killed_before = results
     rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## The same kill")]
     quoted = [[ours, theirs, theirs] for _, ours, _, theirs in rows]

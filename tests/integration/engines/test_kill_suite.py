@@ -8,18 +8,12 @@ import pytest
 
 from tests.integration.docs.pages import ROOT
 
-pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
-
-
-@pytest.mark.parametrize(
-    "part, counts",
-    [
-        ("plain", "1, uncertain | 2 | 2 | 2"),
-        ("declared", "1, uncertain | 1, uncertain |  | "),
-        ("key", "1 (2 requests) | 1 (2 requests) | 1 (2 requests) | 1 (2 requests)"),
-        ("expired", "1, uncertain | 1, uncertain | 2 | 2"),
-        ("lookup", "1 | 1 | 1 | 1"),
-        ("before", "0, uncertain | 1 | 1 | 1"),
+pytestmark = pytest.mark.not_on("darwin", "2 | 2 | 2"),
+        ("declared", "1, uncertain |  | "),
+        ("key", "1 (2 requests) | 1 (2 requests) | 1 (2 requests)"),
+        ("expired", "1, uncertain | 2 | 2"),
+        ("lookup", "1 | 1 | 1"),
+        ("before", "1 | 1 | 1"),
     ],
 )
 def test_kill_gives_the_saved_counts(part: str, counts: str, tmp_path: Path) -> None:

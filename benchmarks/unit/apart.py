@@ -1,4 +1,4 @@
-"""The delays of a unit whose command comes from a process without a worker. `run_round` runs in the worker."""
+"""The delays of a unit whose command comes from a separate process. `run_round` runs in the consumer's process."""
 
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -6,7 +6,7 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.app.unit import load, with_journal
+from benchmarks.unit import load, with_journal
 
 _WARM_UP_UNITS = 10
 
@@ -19,7 +19,7 @@ class Delays(NamedTuple):
 
 
 def run_round(checkout: Path, location: str, case: load.Case) -> Delays:
-    """Start a worker in an empty location, and let another process of the same checkout send the commands."""
+    """Start the service in an empty location, and let another process of the same checkout send the commands."""
     with (
         load.serving("journal", location) as (_, observer),
         ProcessPoolExecutor(1, get_context("spawn"), load.prepare_process, (checkout,)) as caller,

@@ -1,4 +1,4 @@
-"""The unit as a command, a reaction and a read model. It also runs with the baseline's library."""
+"""The unit as a command, a consumer and a read model. It also runs with the baseline's library."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext
@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from benchmarks.app.unit import load
-from journal import App, Committed, Reducer, Refused, Transaction
+from benchmarks.unit import load
+from journal import Committed, Intent, Reducer, Refused, Transaction
+from journal.contrib import sql
 
 
 @dataclass
@@ -35,14 +36,14 @@ def _journal_location(location: str) -> str:
 
 @contextmanager
 def caller(location: str) -> Iterator[Callable[[int], object]]:
-    """Provide the command in a process without a worker."""
+    """Provide the command in a process without a consumer."""
     with journal.open(_journal_location(location), events=Booked, state=_COUNT) as opened:
         yield lambda number: opened.execute(_book, number, key=str(number))
 
 
 @contextmanager
 def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], object]]:
-    """Run a worker, and provide the command."""
+    """Run a consumer and a read model, and provide the command."""
     with ExitStack() as stack:
         borrow: Callable[[], Any]
         if location.startswith("postgresql:"):
@@ -54,8 +55,6 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             borrow = partial(nullcontext, stack.enter_context(closing(load.connect(location))))
             insert = "INSERT INTO guests VALUES (?)"
 
-        app = App(_journal_location(location), concurrency=load.THREADS, events=Booked, state=_COUNT)
-        stack.callback(app.close)
         uncommitted: list[int] = []
 
         @contextmanager
@@ -65,19 +64,19 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             while uncommitted:
                 observer.note_row(uncommitted.pop())
 
-        @app.effect
-        def mail(number: int) -> None:
-            observer.mail(number)
+        def confirmations(event: Committed[Booked]) -> list[Intent]:
+            mail = partial(observer.mail, event.data.number)
+            return [Intent(event.effect_key("mail"), run=mail, idempotent=False)]
 
-        @app.reaction(Booked)
-        def confirm(event: Committed[Booked]) -> None:
-            mail(event.data.number)
-
-        @app.read_model(connect, reset=["DROP TABLE IF EXISTS guests", load.CREATE_TABLE])
-        def guests(db: Any, event: Committed[Booked]) -> None:
+        def add_guest(db: Any, event: Committed[Booked]) -> None:
             number = event.data.number
             db.execute(insert, (number,))
             uncommitted.append(number)
 
-        with app.worker():
-            yield lambda number: app.journal.execute(_book, number, key=str(number))
+        guests = sql.ReadModel("guests", connect, add_guest, reset=["DELETE FROM guests"])
+        with (
+            journal.open(_journal_location(location), events=Booked, state=_COUNT) as opened,
+            opened.consumer("confirmations", intents=confirmations, concurrency=load.THREADS),
+            guests.running(opened),
+        ):
+            yield lambda number: opened.execute(_book, number, key=str(number))

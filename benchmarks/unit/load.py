@@ -119,7 +119,7 @@ def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], objec
         db.commit()
 
     observer = Observer()
-    module = importlib.import_module(f"benchmarks.app.unit.with_{library}")
+    module = importlib.import_module(f"benchmarks.unit.with_{library}")
     with module.service(location, observer) as book:
         yield book, observer
 

@@ -1,10 +1,25 @@
 """The charge as an `Intent` of `recover`."""
 
 from pathlib import Path
+from typing import Any
+
+import msgspec
 
 import journal
-from benchmarks.kill.bank import ORDER, Bank
-from benchmarks.kill.with_app import Placed, declaration
+from benchmarks.kill.bank import ORDER, Bank, Case
+
+
+class Placed(msgspec.Struct, tag=True):
+    """The event of a new order."""
+
+
+def _declaration(case: Case) -> dict[str, Any]:
+    """Return the options that tell the journal whether the bank ignores duplicates."""
+    if case.has_key:
+        return {"idempotent": case.key_seconds}
+    if case.forbids_repeat:
+        return {"idempotent": False}
+    return {}
 
 
 def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
@@ -18,7 +33,7 @@ def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
             return bank.find(event.stream)
 
         lookup = find_charge if bank.case.has_lookup else None
-        return [journal.Intent(event.effect_key("charge"), run=charge, reconcile=lookup, **declaration(bank.case))]
+        return [journal.Intent(event.effect_key("charge"), run=charge, reconcile=lookup, **_declaration(bank.case))]
 
     with journal.open(directory / "journal", events=Placed) as j:
         if not is_restart:

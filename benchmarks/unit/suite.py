@@ -2,17 +2,20 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
 from statistics import median, quantiles
 from typing import NamedTuple
 
+import psutil
+
 from benchmarks import measure, servers
-from benchmarks.app.jobs.fleet import CHECKOUT, Places, new_location, server_cpu_seconds
-from benchmarks.app.unit import apart, load
-from benchmarks.app.unit.load import Case, Result
+from benchmarks.measure import CHECKOUT
+from benchmarks.unit import apart, load
+from benchmarks.unit.load import Case, Result
 from tests.support.postgres import Cluster
 
 CASES = {
@@ -23,7 +26,7 @@ CASES = {
     "slow": Case("Flat out, effect of 20 ms", 100, effect_seconds=0.02),
 }
 APART = CASES["fixed"]._replace(units=40)
-"""The load of the part `apart`, whose worker is in another process than its commands."""
+"""The load of the part `apart`, whose consumer and read model are in another process than its commands."""
 PEERS = ("dbos", "eventsourcing")
 _ENDS = ("Until the effect starts", "Until the row")
 """The label of each field of `apart.Delays`."""
@@ -54,6 +57,9 @@ def run(options: measure.Options) -> None:
     cases = [case for part, case in CASES.items() if options.selects(part)]
     if not cases and not options.selects("apart"):
         return
+    if options.baseline and not (options.baseline / "journal" / "contrib" / "_read_models").exists():
+        print("\nSkipped the baseline, which has no `sql.ReadModel`.")
+        options = replace(options, baseline=None)
     with _started(options) as runners:
         if cases:
             _together(options, runners, cases)
@@ -68,7 +74,7 @@ def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
         checkouts["baseline"] = options.baseline.resolve()
 
     with ExitStack() as stack:
-        places: Places = {"LMDB": options.disk}
+        places: dict[str, Cluster | Path] = {"LMDB": options.disk}
         systems = [System(name, "LMDB") for name in checkouts]
         facts = [measure.flush_time(options.disk)]
         if servers.has_postgres() and measure.installed_version("psycopg-pool"):
@@ -109,13 +115,25 @@ def _together(options: measure.Options, runners: dict[System, Runner], cases: li
 def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, Result]:
     measure.progress(f"unit: {system.name} on {system.store}")
     library = system.name if system.name in PEERS else "journal"
-    server_cpu = partial(server_cpu_seconds, runner.place)
-    with new_location(runner.place) as location:
+    server_cpu = partial(_server_cpu_seconds, runner.place)
+    with servers.new_location(runner.place) as location:
         return runner.process.submit(load.run_round, library, location, cases, server_cpu).result()
 
 
+def _server_cpu_seconds(place: Cluster | Path) -> float:
+    """Return the CPU time of all processes of a server so far, including those that have ended."""
+    if isinstance(place, Path):
+        return 0
+    server = psutil.Process(int((place.directory / "postmaster.pid").read_text().split()[0]))
+    total = 0.0
+    for process in server.children():
+        with suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:2])
+    return float(total + sum(server.cpu_times()[:4]))
+
+
 def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
-    """Measure the journal's delays with the worker in a separate process."""
+    """Measure the journal's delays with the consumer and the read model in a separate process."""
     case = APART._replace(units=load.THREADS) if options.quick else APART
     calls = {
         system: partial(_run_apart_round, system, runner, case)
@@ -134,8 +152,8 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
             row += [measure.spread(medians[end, system]), f"{1000 * _percentile_99(all_delays):.1f}"]
         rows.append(row)
     measure.print_table(
-        f"The worker in a separate process, at {case.name}, with {case.units} units in each round. "
-        "Times are the median milliseconds of a round.",
+        f"The consumer and the read model in a separate process, at {case.name}, with {case.units} units "
+        "in each round. Times are the median milliseconds of a round.",
         ["System", "Store", _ENDS[0], "99th percentile", _ENDS[1], "99th percentile"],
         rows,
     )
@@ -149,8 +167,8 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
 
 
 def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Delays:
-    measure.progress(f"unit: {system.name} on {system.store}, with a separate worker")
-    with new_location(runner.place) as location:
+    measure.progress(f"unit: {system.name} on {system.store}, in two processes")
+    with servers.new_location(runner.place) as location:
         return runner.process.submit(apart.run_round, runner.checkout, location, case).result()
 
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dbos import DBOS, SetWorkflowID, SQLAlchemyDatasource
 from sqlalchemy import text
 
-from benchmarks.app.unit import load
+from benchmarks.unit import load
 
 _INSERT = text("INSERT INTO guests VALUES (:number)")
 

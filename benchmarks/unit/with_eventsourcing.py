@@ -11,8 +11,8 @@ from eventsourcing.persistence import Tracking
 from eventsourcing.postgres import PostgresTrackingRecorder
 from eventsourcing.projection import Projection, ProjectionRunner
 
-from benchmarks.app.unit import load
 from benchmarks.events.peer import settings
+from benchmarks.unit import load
 
 
 class _Booking(Aggregate):

@@ -1,1 +1,0 @@
-"""Benchmarks of `App`: jobs, reactions and read models."""
