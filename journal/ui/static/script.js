@@ -9,8 +9,6 @@ const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
 
 function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
-  // Keep the tracebacks that the operator has opened or closed.
-  for (const details of fresh.querySelectorAll("details")) details.open = byId(details.id)?.open ?? details.open;
   // A form with data-renew is replaced until the operator uses it.
   const kept = fresh.hidden ? "form[data-edited]" : "form:is(:not([data-renew]), [data-edited], :has(input:focus, button:focus))";
   if (region.querySelector(kept)) {
