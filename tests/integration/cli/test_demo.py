@@ -43,14 +43,13 @@ def test_killed_service_duplicates_and_loses_nothing(
         assert j.cursor("notifications") >= max(webhook.position for webhook in j.read("webhooks"))
     assert report["passed"], report
     assert (report["deliveries"], report["unique"], report["seed"]) == (20, 18, 3)
-    assert [result["kills"] for result in report["services"].values()] == [6, 6, 6, 6]
-    for service in ("journal", "app"):
-        providers = report["services"][service]["providers"]
-        assert sum(counts["sent"] for counts in providers.values()) == 18
-        for kind, counts in providers.items():
-            assert counts["received"] + counts["uncertain"] >= counts["sent"] > 0
-            assert (counts["duplicated"], counts["lost"]) == (0, 0)
-            assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
+    assert [result["kills"] for result in report["services"].values()] == [6, 6, 6]
+    providers = report["services"]["journal"]["providers"]
+    assert sum(counts["sent"] for counts in providers.values()) == 18
+    for kind, counts in providers.items():
+        assert counts["received"] + counts["uncertain"] >= counts["sent"] > 0
+        assert (counts["duplicated"], counts["lost"]) == (0, 0)
+        assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
 
 
 def test_two_kills_make_both_services_without_a_journal_fail(input_path: Path) -> None:
@@ -60,7 +59,7 @@ def test_two_kills_make_both_services_without_a_journal_fail(input_path: Path) -
         service: [sum(counts[column] for counts in result["providers"].values()) for column in ("duplicated", "lost")]
         for service, result in report["services"].items()
     }
-    assert failures == {"journal": [0, 0], "app": [0, 0], "mark-after": [1, 0], "mark-before": [0, 1]}
+    assert failures == {"journal": [0, 0], "mark-after": [1, 0], "mark-before": [0, 1]}
 
 
 def suggested_commands(output: str) -> list[list[str]]:
@@ -93,10 +92,10 @@ def test_output_has_one_table_a_verdict_and_commands_to_try(
     assert "0 contradictions, 0 lines lost to kills" in result.stdout
     assert "\nPASS: with the journal, 0 duplicated, 0 lost and 0 uncertain after 0 kills.\n" in result.stdout
     assert [run(*command).exit_code for command in suggested_commands(result.stdout)] == [0, 0]
-    assert run_json("store", "stats", "kept files/demo.journal")[0]["effects"] == 36
+    assert run_json("store", "stats", "kept files/demo.journal")[0]["effects"] == 18
 
 
-@pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 4), (0, "lost", 6)])
+@pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 2), (0, "lost", 3)])
 def test_duplicated_or_lost_effects_fail_the_demo(
     input_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, violation: str, providers: int
 ) -> None:
@@ -120,7 +119,7 @@ def test_duplicated_or_lost_effects_fail_the_demo(
     [
         ("journal/service.log", rb".*effect_accepted.*", b"", 1, 0, r"0 contradictions, [1-9]\d* lines? lost"),
         ("journal/service.log", rb".*effect_accepted.*", b"", 0, 1, "FAIL: more log lines are missing"),
-        ("app/service.log", b"effect_accepted", b"effect_failed", 1, 1, "FAIL: .* the log has effect_failed"),
+        ("journal/service.log", b"effect_accepted", b"effect_failed", 1, 1, "FAIL: .* the log has effect_failed"),
         ("demo.journal/data.mdb", b"original", b"tampered", 0, 1, "Verified the journal: [1-9]"),
     ],
     ids=["line lost to a kill", "line lost without a kill", "contradiction", "corruption"],
@@ -156,7 +155,7 @@ def test_unexpected_exit_is_reported_with_the_seed(input_path: Path, monkeypatch
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
     assert result.exit_code == 1
-    assert re.search(r"seed 3 failed: service '(journal|app)' exited with status 1: \S+Error", result.stderr)
+    assert re.search(r"seed 3 failed: service 'journal' exited with status 1: \S+Error", result.stderr)
 
 
 def test_unresponsive_service_fails_the_demo(monkeypatch: pytest.MonkeyPatch) -> None:
