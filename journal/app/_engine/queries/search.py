@@ -27,8 +27,7 @@ from journal._store import PAGE_RECORDS, Reader, Row, Store, pack_u64, prefix_en
 from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.app._engine.queries.causes import GROUP_ID, group_of
 from journal.app._engine.queue.intake import check_labels
-from journal.values import JobInfo
-from journal.values.admin import JobPage
+from journal.values import JobInfo, _Response
 
 EXAMINED_JOBS_MAX: Final = 5_000
 """A page ends after this many jobs were read, even if few of them match, so that no combination of filters is slow."""
@@ -102,6 +101,18 @@ def check_filters(filters: Mapping[str, Any]) -> dict[str, Any]:
     for name in filters.keys() - checks.keys():
         raise TypeError(f"unknown filter {name!r}; use one of: {', '.join(checks)}")
     return {name: checks[name](value) for name, value in filters.items() if value is not None}
+
+
+class JobPage(msgspec.Struct, _Response, frozen=True):
+    """One page of jobs, as `Admin.jobs` returns it.
+
+    Attributes:
+        jobs: The jobs on this page.
+        next: Pass it to `Admin.jobs` as `after` to get the next page. It is `None` on the last page.
+    """
+
+    jobs: list[JobInfo]
+    next: str | None
 
 
 def check_id(op_id: object) -> str:
