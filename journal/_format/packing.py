@@ -18,3 +18,9 @@ encode: Final = msgspec.msgpack.Encoder().encode
 def digest(data: bytes) -> bytes:
     """Return the first 16 bytes of the SHA-256 hash, which PostgreSQL can compute too."""
     return sha256(data).digest()[:DIGEST_BYTES]
+
+
+def name_key(name: str) -> bytes:
+    """Encode a name of up to 255 bytes so that it is not a prefix of another."""
+    encoded = name.encode()
+    return b"%c%b" % (len(encoded), encoded)

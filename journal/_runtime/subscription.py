@@ -28,7 +28,7 @@ class Subscription:
         with self._lock:
             if self._may_start:
                 self._may_start = False
-                listener = self._store.listen(on_event=on_event, on_job=lambda: None, on_lost=self._log_loss)
+                listener = self._store.listen(on_event=on_event, on_lost=self._log_loss)
                 self._listening.enter_context(listener)
 
     def close(self) -> None:

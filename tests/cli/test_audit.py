@@ -18,7 +18,7 @@ import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.old_logs import EVENTS
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
-from tests.support.mailer import BY, JournalMailer as Mailer
+from tests.support.mailer import BY, Mailer
 
 
 def standard_logger(path: Path) -> Any:

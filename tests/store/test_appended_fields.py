@@ -19,42 +19,29 @@ from tests.support.postgres import sql
 pytestmark = pytest.mark.slow
 
 SHOP = """
-def open_shop(location, charges, **options):
-    app = journal.App(location, **options)
+def fulfil(j):
+    charges = []
 
-    @app.effect(limit=app.limit("bank", concurrency=5))
-    def charge(order: str) -> None:
-        charges.append(order)
+    def intents(event):
+        order = j.step(event.effect_key("quote"), lambda: event.stream)
+        return [journal.Intent(event.effect_key("charge"), lambda: charges.append(order), idempotent=False)]
 
-    @app.step
-    def quote(order: str) -> str:
-        return order
-
-    @app.handler(labels=lambda order: {"order": order})
-    def fulfil(order: str) -> str:
-        charge(quote(order))
-        return app.wait_for("approval")
-
-    return app, fulfil
+    j.recover("fulfil", intents=intents)
+    return charges
 """
 START = """
-app, fulfil = open_shop(location, [])
-for order in ("first", "second", "erased"):
-    fulfil.submit(order, id=order)
-fulfil.job("erased").deliver("approval", "yes")
-app.recover()
-app.journal.append("events", 1, op_id="1")
-app.journal.save_cursor("report", app.journal.append("events", 2, op_id="2").position, stream="events")
-app.close()
+with journal.open(location) as j:
+    for order in ("forgotten", "erased", "compacted"):
+        j.append(order, "placed", op_id="1")
+    fulfil(j)
+    j.append("waiting", "placed", op_id="1")
+    j.schedule("waiting", "expired", op_id="2", after=86_400)
 """
 FINISH = """
-charges = []
-app, fulfil = open_shop(location, charges)
-fulfil.job("second").deliver("approval", "yes")
-app.recover()
-assert (fulfil.job("second").result(0), charges) == ("yes", [])
-assert list(app.journal.verify()) == []
-app.close()
+with journal.open(location) as j:
+    j.append("last", "placed", op_id="1")
+    assert fulfil(j) == ["last"]
+    assert list(j.verify()) == []
 """
 
 
@@ -74,10 +61,10 @@ def later_version(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Interpre
         yield process
 
 
-def open_shop(location: str, charges: list[str], **options: Any) -> Any:
+def fulfil(j: journal.Journal) -> Any:
     names: dict[str, Any] = {"journal": journal}
     exec(SHOP, names)
-    return names["open_shop"](location, charges, **options)
+    return names["fulfil"](j)
 
 
 def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
@@ -86,29 +73,20 @@ def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
     location = new_journal_location()
     later_version.run(f"location = {location!r}")
     later_version.run(START)
-    charges: list[str] = []
 
-    app, fulfil = open_shop(location, charges)
-    with contextlib.closing(app):
-        app.journal.backup(tmp_path / "backup")  # A backup and a restore both verify their copy.
+    with journal.open(location) as j:
+        j.backup(tmp_path / "backup")  # A backup and a restore both verify their copy.
         assert b"a later field" in (tmp_path / "backup" / "data.mdb").read_bytes()
         journal.restore(tmp_path / "backup", new_journal_location())
-        fulfil.job("first").deliver("approval", "yes")
-        app.recover()
-        assert (fulfil.job("first").result(0), charges) == ("yes", [])
+        assert fulfil(j) == ["waiting"]
+        assert [timer.state for timer in j.timers()] == ["pending"]
 
-        assert Admin(app.journal).erase("fulfil", "erased", actor="ann", reason="request")
-        first, second = app.journal.read("events")
-        app.journal.compact("events", first.position)
-        assert list(app.journal.read("events", after=first.position)) == [second]
-        assert list(app.journal.verify()) == []
-
-    app, _ = open_shop(location, charges, retention=0)
-    with contextlib.closing(app):
-        app.recover()
-        assert [job.id for job in app.jobs()] == ["second"]
-        assert list(app.journal.verify()) == []
+        assert Admin(j).erase_stream("erased", actor="ann", reason="request")
+        j.compact("compacted", j.head())
+        j.forget_events(older_than=0, prefix="forgotten")
+        assert j.record(("forgotten", 1, "1", "charge")) is None
+        assert list(j.verify()) == []
     if is_postgres_url(location):
-        assert sql(location, "SELECT status FROM jobs") == [("waiting",)]
+        assert sql(location, "SELECT DISTINCT phase FROM effects") == [("accepted",)]
 
     later_version.run(FINISH)

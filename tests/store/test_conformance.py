@@ -35,7 +35,6 @@ from journal._store import (
     PRUNED,
     STEPS,
     STREAMS,
-    Basis,
     Conflict,
     Decision,
     Pending,
@@ -53,7 +52,6 @@ from journal._store import (
     read_together,
     scan_all,
     scan_range,
-    scan_valid_back,
 )
 
 KEY = b"\x01key"
@@ -209,17 +207,11 @@ def test_conflicts_leave_no_gaps_in_positions_or_sequences(store: Store) -> None
     ]
 
 
-def test_write_with_the_basis_of_unconfirmed_reads_is_applied(store: Store) -> None:
-    basis: Basis = set()
-    reader = store.unconfirmed(basis)
+def test_unconfirmed_reader_sees_later_commits(store: Store) -> None:
+    reader = store.unconfirmed()
     assert reader.head() == 0
     commit(store, Write(records=[event(INTENT)]))
     assert reader.get([OPEN + KEY]) == store.get([OPEN + KEY])
-    commit(store, Write(records=[operation("a", "1")]))
-
-    (receipt,) = commit(store, Write(records=[operation("a", "2")], basis=basis))
-
-    assert receipt.position == 3
 
 
 def test_decisions_see_earlier_writes(store: Store) -> None:
@@ -269,7 +261,7 @@ def test_backward_scan_is_the_reverse_of_a_scan(store: Store, page: int) -> None
 
     for start in bounds:
         for end in bounds:
-            assert list(scan_valid_back(store, start, end, page)) == list(scan_range(store, start, end))[::-1]
+            assert store.scan_back(start, end, page) == list(scan_range(store, start, end))[::-1][:page]
     assert [row.record.key for row in store.scan_back(OPEN, prefix_end(OPEN), page)] == keys[::-1][:page]
 
 
@@ -278,7 +270,6 @@ def test_scan_goes_on_after_a_page_that_was_cut_short_by_its_size(store: Store) 
     commit(store, Write(records=[StepRecord(key, 5, b"1" * (PAGE_BYTES_MAX // 2)) for key in keys]))
 
     assert [row.record.key for row in scan_all(store, STEPS)] == keys
-    assert [row.record.key for row in scan_valid_back(store, STEPS, prefix_end(STEPS))] == keys[::-1]
 
 
 def test_functions_that_read_together_may_read_more_than_once(store: Store) -> None:
@@ -287,7 +278,7 @@ def test_functions_that_read_together_may_read_more_than_once(store: Store) -> N
     def count_steps(reader: Reader) -> int:
         return len(list(scan_range(reader, STEPS, prefix_end(STEPS), page=1)))
 
-    assert read_together(store.unconfirmed(set()), lambda reader: reader.head(), count_steps) == [3, 3]
+    assert read_together(store.unconfirmed(), lambda reader: reader.head(), count_steps) == [3, 3]
 
 
 def test_rewrite_replaces_a_record_and_keeps_the_chain(store: Store) -> None:

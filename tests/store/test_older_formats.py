@@ -3,7 +3,6 @@
 import contextlib
 import gzip
 import shutil
-from collections import Counter
 from collections.abc import Callable, Iterator
 from fractions import Fraction
 from pathlib import Path
@@ -13,15 +12,12 @@ import msgspec
 import pytest
 
 import journal
-from journal._codec.log_lines import find_line
-from journal._core.effects.restore.logged_calls import row_key
 from journal._core.log.tag_declarations import DeclaredTag
-from journal._format.records import CompactionRecord, SnapshotRow
+from journal._format.records import CompactionRecord
 from journal._runtime.handle import is_postgres_url
 from journal._store import CURSORS, META, RESTORED_KEY, digest
 from journal.admin import Admin
-from journal.errors import CorruptRecordError, IdentityConflictError, JobConflictError, UnsupportedFormatError
-from journal.testing import fast_forward
+from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows
 from tests.support.golden import DATA
 from tests.support.postgres import sql
@@ -65,7 +61,6 @@ def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -
     calls: list[Callable[[], object]] = [
         lambda: journal.open(format_7),
         lambda: journal.open(format_7, readonly=True),
-        lambda: journal.App(format_7).recover(),
         lambda: journal.verify(format_7),
         lambda: journal.restore(format_7, target),
     ]
@@ -117,69 +112,6 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
 
         assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
         assert j.append("numbers", [1, False, 1], op_id="1").repeated
-
-
-def test_job_whose_input_is_part_of_a_state_is_not_erased_alone(shop: Shop) -> None:
-    shop.app.handler(name="greet")(shop.send).submit("Ann", id="1")
-    shop.app.recover()
-    state = SnapshotRow(epoch=1, sequence=1, position=1, version=1, state=b'["Ann"]', schema_hash=b"")
-    rows.save_snapshot(shop.j, state, "greet")
-
-    with pytest.raises(JobConflictError, match="erase the whole stream"):
-        Admin(shop.j).erase("greet", "1", actor="ann", reason="asked")
-
-
-def test_logged_call_with_the_reserved_flag_does_not_run(shop: Shop, tmp_path: Path) -> None:
-    shop.lose()
-    shop.j.confirm_restored(without_logs=True)
-    was_held = ["k", "not-performed", 2, 0, False, "", [], False, [], True]
-    rows.commit(shop.j, rows=[(row_key("k"), msgspec.msgpack.encode(was_held))])
-
-    with pytest.raises(CorruptRecordError, match="an earlier build has held the call 'k'"):
-        shop.j.run_effect("k", shop.send)
-
-    assert shop.sent == []
-    shop.j.backup(tmp_path / "copy")
-    assert list(shop.j.verify()) == []
-
-
-def test_logs_with_a_call_that_an_earlier_build_held_do_not_confirm_a_restore(shop: Shop) -> None:
-    shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    (log,) = shop.logs
-    lines = log.read_text().replace("effect_accepted", "effect_uncertain")
-    log.write_text(lines.replace("via='run'", "via='reconcile' reason='arguments-changed'"))
-
-    with pytest.raises(ValueError, match="an earlier build has held the call 'k'"):
-        shop.j.confirm_restored(logs=[log])
-
-    restore = shop.j.restored()
-    assert restore is not None
-    assert not restore.confirmed_at
-
-
-def test_descendants_without_a_stored_family_have_that_of_their_first_job(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("journal.app.context.caller_family", lambda _session: "")
-    app = shop.app
-    ship = app.effect(name="ship")(shop.send)
-
-    def descend(name: str) -> None:
-        if name.count("+") < 2:
-            child.submit(f"{name}+", id=f"{name}+")
-        ship(name)
-
-    child = app.handler(name="child")(descend)
-    app.reaction(Placed, name="react")(lambda _event: descend("reaction"))
-    app.recover()
-
-    child.submit("job", id="job")
-    shop.j.append("orders", Placed(), op_id="1")
-    fast_forward(app, shop.clock)
-
-    intents = [line for line in shop.logs[0].read_text().splitlines() if line.startswith("effect_intended")]
-    families = Counter(find_line(line, ())["effect_family"] for line in intents)
-    assert list(families.values()) == [3, 3]
 
 
 def test_writer_notices_an_upcast_that_a_required_tag_does_not_mark(
@@ -249,7 +181,7 @@ def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
         shop.j.append("orders", Placed(), op_id="1")
 
 
-def test_logs_with_only_an_earlier_builds_warning_of_a_crash_do_not_confirm_a_restore(shop: Shop) -> None:
+def test_logs_with_only_the_notice_of_a_crash_do_not_confirm_a_restore(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     (log,) = shop.logs
     (intent,) = [line for line in log.read_text().splitlines() if line.startswith("effect_intended")]

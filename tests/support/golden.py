@@ -1,6 +1,5 @@
 """Builds the golden journal. `python -m tests.support.golden` writes its rows again in `data/`."""
 
-import contextlib
 import json
 import tempfile
 from pathlib import Path
@@ -53,41 +52,17 @@ def build(directory: Path) -> None:
         j.vacuum()
 
 
-@patch("traceback.walk_tb", lambda _: [])  # File names are not part of the format.
-def build_app(directory: Path) -> None:
-    """Create such a journal with the records of an `App`."""
-    app = journal.App(
-        directory, concurrency=1, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), redact=lambda _: "text"
-    )  # Wording is not part of the format.
-    provider = app.limit("provider", rate=(100, 1))
-    charge = app.effect(name="charge", once_per=lambda order: order, limit=provider)(lambda order: 6 // order)
-    quote = app.step(name="quote")(lambda order: order)
-
-    app.schedule(3600, name="hourly")(lambda at: None)
-
-    @app.handler(ordered_by=lambda order: order, labels=lambda order: {"order": str(order)})
-    def fulfil(order: int) -> list[int]:
-        return [charge(quote(order)), app.wait_for("approval", timeout=60)]
-
+def erasure_rows(directory: Path) -> dict[str, str]:
+    """Erase a stream with an effect and a step in a new journal, and return its indexes and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        fulfil.submit(1, id="completed").deliver("approval", 1)
-    session = app._opener.get()
-    session.app.process = "host:1"
-    session.ctx.monotonic = lambda: 0
-    with contextlib.closing(app):
-        fulfil.submit(2, id="waiting")
-        fulfil.submit(4, id="delayed", delay=60)
-        fulfil.submit(0, id="parked")
-        fulfil.submit(3, id="cancelled").cancel("fraud")
-        app.recover()
-        with contextlib.suppress(journal.EffectUnresolvedError):
-            charge("direct")
-        admin = Admin(app.journal)
-        fulfil.submit(6, id="erased").deliver("approval", 1)
-        app.recover()
-        admin.erase("fulfil", "erased", actor="ann", reason="request")
-        admin.resolve(("charge", "direct"), journal.NotPerformed("lost"), resend=True, actor="ann", reason="ticket")
-        admin.pause("effect", "charge", actor="ann", reason="ticket")
+        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0)
+    with j:
+        j.append("ann", {"name": "Ann"}, op_id="1")
+        (event,) = j.read("ann")
+        accept(j, event.effect_key("mail"), "sent to Ann")
+        j.step(event.effect_key("greeting"), lambda: "Dear Ann")
+        Admin(j).erase_stream("ann", actor="bob", reason="asked")
+    return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 
 
 def replica_rows(directory: Path) -> dict[str, str]:
@@ -97,34 +72,6 @@ def replica_rows(directory: Path) -> dict[str, str]:
     with j:
         j.append("orders", 1, op_id="1", actor="ann", replica="phone")
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
-
-
-def retention_rows(directory: Path) -> dict[str, str]:
-    """Let two jobs with a shared key expire in a new journal, and return its indexes and its log."""
-    app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20, retention=0)
-    charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: order)
-    app.handler(name="fulfil")(lambda order: [charge(order)])
-    _open_fixed(app)
-    with contextlib.closing(app):
-        app.journal.append_all("fulfil", [("deleted", 1), ("last", 1)], actor="ann")
-        app.recover()
-    return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
-
-
-def publication_rows(directory: Path) -> dict[str, str]:
-    """Let two jobs publish in a new journal, erase one, and return its indexes and its log."""
-    app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20)
-
-    @app.handler
-    def export(rows: int) -> None:
-        app.publish("rows", rows)
-
-    _open_fixed(app)
-    with contextlib.closing(app):
-        export.submit_all([("erased", 1), ("kept", 2)])
-        app.recover()
-        Admin(app.journal).erase("export", "erased", actor="ann", reason="asked")
-    return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 
 
 class Registered(msgspec.Struct, tag=True):
@@ -145,14 +92,6 @@ def tag_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in rows.items() if key >= TAGS.hex() or key.startswith(TAG_NEEDS.hex())}
 
 
-def _open_fixed(app: journal.App) -> None:
-    """Open an app so that its records are the same in every run."""
-    with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        session = app._opener.get()
-    session.app.process = "host:1"
-    session.ctx.monotonic = lambda: 0
-
-
 def gap_rows(directory: Path) -> dict[str, str]:
     """Open the backup of a new journal, and return its indexes and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original", grace=0) as j:
@@ -171,14 +110,9 @@ if __name__ == "__main__":
         build(Path(name))
         (GOLDEN / "rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
-        build_app(Path(name))
-        (DATA / "app-rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")
-    with tempfile.TemporaryDirectory() as name:
         (DATA / "replica-rows.json").write_text(json.dumps(replica_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
-        (DATA / "retention-rows.json").write_text(json.dumps(retention_rows(Path(name)), indent=1) + "\n")
-    with tempfile.TemporaryDirectory() as name:
-        (DATA / "publication-rows.json").write_text(json.dumps(publication_rows(Path(name)), indent=1) + "\n")
+        (DATA / "erasure-rows.json").write_text(json.dumps(erasure_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "tag-rows.json").write_text(json.dumps(tag_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:

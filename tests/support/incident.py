@@ -3,7 +3,6 @@
 import contextlib
 import threading
 from collections.abc import Collection, Iterator
-from datetime import datetime
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import App, Committed, Intent, Journal, Key, NotPerformed, Retry
+from journal import Committed, Intent, Journal, Key, NotPerformed
 from journal._codec.keys import encode_key
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.reading import read_events
@@ -21,7 +20,6 @@ from journal._format.records import LATE, VIA_RUN
 from journal._store import Write
 from journal.admin import Admin
 from journal.testing import ManualClock
-from tests.support.keys import key_in_job
 
 
 class Invoices:
@@ -101,100 +99,6 @@ class Invoices:
             raise self.failure(f"the provider is down (invoice {invoice_id})")
         self.charges.append(invoice_id)
         return self.result or f"ch-{len(self.charges)}"
-
-
-def handler_of(app: App, **options: Any) -> Any:
-    """Act like `app.handler` for a lambda, whose operation has no type that mypy could infer."""
-    return app.handler(**options)
-
-
-class Collector:
-    """Handler `collect` charges an invoice once per job. The schedule `nightly` submits `due` and waits for them.
-
-    Attributes:
-        failure: Raised by each charge. `ConnectionError` is definite, `PermissionError` is permanent, and
-            `TimeoutError` is ambiguous.
-        charges: The ID of each invoice that was charged.
-        method: The effect that `collect` calls: "charge", or "debit" as after a change of the code.
-        additions: Fields that `collect` adds to the invoice that it passes.
-    """
-
-    def __init__(self, location: Any, **options: Any) -> None:
-        self.location = location
-        self.clock = ManualClock()
-        self.failure: type[Exception] | None = None
-        self.charges: list[str] = []
-        self.due: list[str] = []
-        self.method = "charge"
-        self.additions: dict[str, str] = {}
-        self.app = app = App(location, clock=self.clock, concurrency=1, **options)
-
-        def request_payment(invoice: dict[str, str]) -> str:
-            if self.failure:
-                raise self.failure(f"the provider is down (invoice {invoice['id']})")
-            self.charges.append(invoice["id"])
-            return f"ch-{len(self.charges)}"
-
-        common: Any = {"not_performed": ConnectionError, "permanent": PermissionError, "retry": Retry(2, jitter=False)}
-        effects = {name: app.effect(name=name, **common)(request_payment) for name in ("charge", "debit")}
-        self.charge = effects["charge"]
-
-        @app.handler(labels=lambda invoice: {"customer": invoice["customer"]}, retry=Retry(1))
-        def collect(invoice: dict[str, str]) -> str:
-            proof = effects[self.method](invoice | self.additions)
-            if event := invoice.get("await"):
-                app.wait_for(event)
-            return proof
-
-        @app.schedule("0 2 * * *", timezone="Europe/Berlin")
-        def nightly(at: datetime) -> None:
-            app.wait_all("invoices", collect.submit_all((name, {"id": name, "customer": "ann"}) for name in self.due))
-
-        self.collect, self.nightly = collect, nightly
-
-    @property
-    def admin(self) -> Admin:
-        return Admin(self.app.journal)
-
-    def submit(self, *ids: str, customer: str = "ann", **fields: str) -> None:
-        self.collect.submit_all((name, {"id": name, "customer": customer, **fields}) for name in ids)
-
-    def park(self, *ids: str, failure: type[Exception] = ConnectionError, customer: str = "ann") -> None:
-        """Submit jobs, and let the provider fail until they are parked."""
-        self.submit(*ids, customer=customer)
-        self.failure = failure
-        self.app.recover()
-        self.clock.advance(5)
-        self.app.recover()
-        self.failure = None
-
-    def diverge(self, job_id: str) -> None:
-        """Park a job that has called `charge`, and whose replay calls `debit`."""
-        self.submit(job_id, **{"await": "receipt"})
-        self.app.recover()
-        self.method = "debit"
-        self.collect.job(job_id).deliver("receipt")
-        self.app.recover()
-
-    def change_argument(self, job_id: str) -> None:
-        """Park a job whose replay passes another invoice to `charge`."""
-        self.submit(job_id, **{"await": "receipt"})
-        self.app.recover()
-        self.additions = {"note": "overdue"}
-        self.collect.job(job_id).deliver("receipt")
-        self.app.recover()
-
-    def duplicate(self, job_id: str) -> tuple[Any, ...]:
-        """Make the charge of a new job a known duplicate, and return its key."""
-        self.park(job_id, failure=TimeoutError)
-        key: tuple[Any, ...] = key_in_job(self.app.journal, "collect", job_id, "charge")
-        self.admin.resolve(key, NotPerformed("not found"), actor="ben", reason="asked")
-        self.app.recover()
-        report_success_late(self.app.journal, key, b'"ch-late"')
-        return key
-
-    def statuses(self) -> dict[str, str]:
-        return {job.id: job.status for job in self.app.jobs(handler="collect")}
 
 
 class Outage:
@@ -291,14 +195,3 @@ def invoices(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Invoice
     with contextlib.closing(Invoices(location)) as service:
         yield service
         assert list(service.j.verify()) == []
-
-
-@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
-def collector(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Collector]:
-    """Provide the app on each store, and verify the journal afterwards."""
-    location = tmp_path / "collector" if request.param == "lmdb" else request.getfixturevalue("empty_postgres_journal")
-    service = Collector(location)
-    with contextlib.closing(service.app):
-        yield service
-    with journal.open(location) as j:
-        assert list(j.verify()) == []

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 import journal
-from journal import App, NotPerformed
+from journal import NotPerformed
 from journal.testing import ManualClock
 
 
@@ -18,7 +18,7 @@ class Placed(msgspec.Struct, tag=True):
     pass
 
 
-class JournalShop:
+class Shop:
     """A service that writes a log file, and can lose its latest work.
 
     Attributes:
@@ -93,59 +93,6 @@ class JournalShop:
         return record.reason, record.proof
 
 
-class Shop:
-    """An app that writes a log file, and can lose its latest work."""
-
-    def __init__(self, folder: Path, stack: contextlib.ExitStack, targets: list[Any]) -> None:
-        self.logs = [folder / "old.log"]
-        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
-        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self.logs[0]))))
-        stack.callback(logger.handlers.clear)  # A closed handler would open its file again.
-        self.clock = ManualClock()
-        self.app = App(folder / "live", events=Placed, grace=0, logger=logger, clock=self.clock)
-        stack.callback(self.app.close)
-        self.j = self.app.journal
-        self.sent: list[str] = []
-        self._backup, self._stack, self._targets = folder / "backup", stack, targets
-
-    def send(self, what: str = "mail") -> str:
-        self.sent.append(what)
-        return what
-
-    def find(self) -> str | None:
-        return "mail" if "mail" in self.sent else None
-
-    def lose(self, work: Callable[[], object] = lambda: None) -> None:
-        self.j.append("orders", Placed(), op_id="saved")
-        self.j.backup(self._backup)
-        work()
-        self.restore()
-
-    def back_up(self) -> None:
-        """Make a new backup, which the next restore uses."""
-        self._backup = self._backup.with_name(f"{self._backup.name}-newer")
-        self.j.backup(self._backup)
-
-    def rotate_log(self, name: str) -> Path:
-        """Move the lines that were logged so far to another file, and return its path."""
-        rotated = self.logs[0].with_name(name)
-        rotated.write_text(self.logs[0].read_text())
-        self.logs[0].write_text("")
-        return rotated
-
-    def restore(self) -> None:
-        self.clock.advance(60)
-        target = self.location = self._targets.pop(0)
-        journal.restore(self._backup, target, clock=self.clock)
-        self._stack.enter_context(self.app.override(target))
-
-    def doubt(self, key: str = "k") -> tuple[str | None, Any]:
-        record = self.j.record(key)
-        assert record is not None
-        assert record.phase == "uncertain"
-        return record.reason, record.proof
-
-
 def confirm_despite_gaps(j: journal.Journal, logs: list[Path], **options: Any) -> int:
     """Confirm like an operator who has no more files: at once, or with the number in the error. Return that number."""
     try:
@@ -164,11 +111,11 @@ def refuse(*_: object) -> None:
     raise NotPerformed("no")
 
 
-def deny(shop: JournalShop | Shop) -> None:
+def deny(shop: Shop) -> None:
     record = shop.j.record("k")
     assert record is not None
     shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
 
 
-def clear(shop: JournalShop | Shop) -> None:
+def clear(shop: Shop) -> None:
     shop.j.clear_effect("k", reason="send it again")

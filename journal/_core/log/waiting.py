@@ -21,7 +21,7 @@ from recovery.retry import Duration, to_seconds
 ANY_RECORD: Final = b"\xffrecord"
 """The key of a `Watch` for every record. No row has it."""
 ANY_EVENT: Final = b"\xffevent"
-"""The key of a `Watch` for the events of all public streams. No row has it."""
+"""The key of a `Watch` for the events of all streams. No row has it."""
 
 
 def wait(ctx: Context, hooks: Hooks, after: int, timeout: Duration | None) -> Steps[Cursor]:
@@ -60,7 +60,7 @@ def wait_or_drain(ctx: Context, hooks: Hooks, watch: Watch) -> Steps[None]:
 
 
 def stream_key(stream: str | None) -> bytes:
-    """Return the key of a `Watch` for the events of one stream, or of all public streams."""
+    """Return the key of a `Watch` for the events of one stream, or of all streams."""
     return ANY_EVENT if stream is None else _store.STREAMS + stream.encode()
 
 

@@ -67,7 +67,7 @@ def poll_beside_consumers(ctx: Context, hooks: Hooks, sleeper: Sleeper) -> Steps
         pause = _POLL_SECONDS
         try:
             # This read only decides whether to look further, so a remote store need not flush for it.
-            if (yield from Read(has_timers, basis=set())):
+            if (yield from Read(has_timers, is_hint=True)):
                 yield from permission.record_hooks(ctx, hooks)
                 poll = _Poll(ctx, hooks, must_stop=lambda: not ctx.consumers)
                 yield from poll.fire_pending()

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from journal._storage import former_jobs
 from journal._storage.lmdb import locking, pages, paths, verify
 from journal._storage.lmdb.environment import SharedEnvironment
 from journal._storage.lmdb.format import decode_header
@@ -27,17 +28,24 @@ def main(directory: str) -> None:
         locking.retry_while_busy(environment.open, WAIT_TIMEOUT_SECONDS)
         _report(environment.run_readonly(lambda _: pages.check_pages(path)))
         decode_header(directory, environment.run_readonly(Snapshot.header))
+        environment.run_readonly(former_jobs.check, directory)
         environment.run_readonly(lambda snapshot: _report(verify.check_snapshot(snapshot)))
     except JournalBusyError as error:
         _print(msgspec.json.encode({"pid": error.pid, "reason": error.reason, "advice": error.advice}))
     except (JournalError, OSError) as error:
-        if isinstance(error, UnsupportedFormatError) and isinstance(error.found, int):  # another format or level
-            _print(msgspec.json.encode({"found": error.found, "supported": error.supported, "level": error.level}))
+        if isinstance(error, UnsupportedFormatError) and _is_for_another_release(error):
+            fields = {"found": error.found, "supported": error.supported, "advice": error.advice, "level": error.level}
+            _print(msgspec.json.encode(fields))
         else:
             _report([Finding("file", None, str(error))])
     finally:
         environment.close()
     _print(pages.FINISHED.encode())
+
+
+def _is_for_another_release(error: UnsupportedFormatError) -> bool:
+    """Return whether an error is about an intact journal, as opposed to a damaged file."""
+    return isinstance(error.found, int) or error.found == former_jobs.FOUND
 
 
 def _report(findings: Iterable[Finding]) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.restores import JournalShop as Shop
+from tests.support.restores import Shop
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])

@@ -6,7 +6,7 @@ import pytest
 
 from journal import EffectFailedError, Intent
 from journal.admin import Admin
-from tests.support.restores import JournalShop as Shop, Placed, refuse
+from tests.support.restores import Placed, Shop, refuse
 from tests.support.stubs import Stub
 
 OPTIONS: dict[str, dict[str, Any]] = {

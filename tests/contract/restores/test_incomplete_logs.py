@@ -10,7 +10,7 @@ import pytest
 import journal
 from journal.admin import Admin
 from tests.support.mailer import BY
-from tests.support.restores import JournalShop as Shop, Placed
+from tests.support.restores import Placed, Shop
 
 
 def work(shop: Shop, day: str) -> Path:

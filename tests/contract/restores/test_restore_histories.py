@@ -13,7 +13,7 @@ import pytest
 import journal
 from journal import Accepted, Intent, Uncertain
 from journal.admin import Admin
-from tests.support.restores import JournalShop as Shop, Placed, clear, confirm_despite_gaps, deny, refuse
+from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]
 

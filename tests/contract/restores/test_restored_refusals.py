@@ -10,7 +10,7 @@ import pytest
 from journal import Accepted, Intent, NotPerformed, Settled, Uncertain
 from journal.admin import Admin
 from journal.admin._reports.overview import not_redone
-from tests.support.restores import JournalShop as Shop, Placed
+from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 
 GRACE = 10

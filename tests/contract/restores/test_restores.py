@@ -14,7 +14,7 @@ import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
 from journal._core.effects.restore import logged_effects, lost_attempts
 from journal.admin import Admin
-from tests.support.restores import JournalShop as Shop, Placed, clear, deny, refuse
+from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
 
 WEEK = 7 * 86_400

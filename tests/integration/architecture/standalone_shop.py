@@ -52,6 +52,6 @@ def restore() -> None:
 if __name__ == "__main__":
     for package in (journal, recovery):
         assert Path(package.__path__[0]).samefile(package.__name__)
-    assert find_spec("journal.app") is None
+    assert find_spec("journal.admin") is None
     sell_and_forget()
     restore()

@@ -35,11 +35,9 @@ def test_importing_journal_loads_no_optional_modules() -> None:
     [
         "assert set(journal.__all__) <= set(dir(journal))",
         "from journal import *; assert set(journal.__all__) <= set(globals())",
-        "import pickle; assert pickle.loads(pickle.dumps(journal.App)) is journal.App",
-        "journal.aio.AsyncJournal, journal.app.read_models.ReadModel",
-        "import journal.admin; journal.app.read_models.ReadModel",
-        "assert not hasattr(journal.app, 'read_model')",
-        "assert not hasattr(journal, 'Application')",
+        "import pickle; assert pickle.loads(pickle.dumps(journal.AsyncJournal)) is journal.AsyncJournal",
+        "journal.aio.AsyncJournal",
+        "assert not hasattr(journal, 'AsyncJurnal')",
     ],
 )
 def test_names_that_are_imported_late_behave_like_the_others(program: str) -> None:

@@ -6,10 +6,7 @@ from collections import Counter
 
 import journal
 import journal.admin
-import journal.app.read_models
-import journal.contrib.django
 import journal.contrib.http
-import journal.contrib.langgraph
 import journal.contrib.opentelemetry
 import journal.contrib.prometheus
 import journal.contrib.smtp
@@ -72,14 +69,11 @@ METHODS = {
 MODULES = (
     journal,
     journal.admin,
-    journal.app.read_models,
     journal.testing,
-    journal.contrib.django,
     journal.contrib.http,
     journal.contrib.smtp,
     journal.contrib.sql,
     journal.contrib.vault,
-    journal.contrib.langgraph,
     journal.ui,
     journal.contrib.prometheus,
     journal.contrib.opentelemetry,
@@ -139,18 +133,8 @@ def test_no_two_classes_share_a_name() -> None:
     counts = Counter(re.findall(r"^class _?(\w+)", source, re.MULTILINE))
 
     assert {name for name, count in counts.items() if count > 1} == {
-        "Call",  # The input of a Django task, whose type is stored.
         # Each of these stands for the public class, and users see its name in an error, a signature or a repr.
         "EffectInFlightError",
-        "EffectUncertainError",
         "EffectUnresolvedError",
-        "Handler",
         "Journal",
-        # `App` has its own read models and timers.
-        "Checkpoint",
-        "ModelConnection",
-        "Projection",
-        "ReadModel",
-        "Tables",
-        "Timer",
     }

@@ -1,4 +1,4 @@
-"""The journal works without the job engine and the packages that build on it."""
+"""The journal works without the packages that build on it."""
 
 import os
 import shutil
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.conftest import ROOT
 
-UPPER_PACKAGES = ("app", "admin", "ui", "contrib", "testing")
+UPPER_PACKAGES = ("admin", "ui", "contrib", "testing")
 
 
 def run_python(directory: Path, *arguments: str) -> str:

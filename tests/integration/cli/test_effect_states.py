@@ -14,7 +14,7 @@ from journal import Intent, NotPerformed
 from journal.cli.app import app
 from journal.ui import create_app
 from tests.support.refusals import DeclinedError
-from tests.support.restores import JournalShop, Placed, deny
+from tests.support.restores import Placed, Shop, deny
 from tests.support.stubs import Stub
 
 
@@ -24,29 +24,29 @@ class Screen(io.StringIO):
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Iterator[JournalShop]:
+def shop(tmp_path: Path) -> Iterator[Shop]:
     with contextlib.ExitStack() as stack:
-        shop = JournalShop(tmp_path, stack, [tmp_path / "restored"])
+        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
         shop.j.append("orders", Placed(), op_id="7")
         yield shop
 
 
-def charge(shop: JournalShop, *responses: object, lookup: Stub | None = None, idempotent: int = False) -> None:
+def charge(shop: Shop, *responses: object, lookup: Stub | None = None, idempotent: int = False) -> None:
     for response in responses:
         intent = Intent("k", Stub(response), lookup, idempotent=idempotent, permanent=DeclinedError, grace=10)
         shop.j.recover("payments", intents=Stub([intent]))
 
 
-def time_out(shop: JournalShop) -> None:
+def time_out(shop: Shop) -> None:
     charge(shop, TimeoutError())
     shop.clock.advance(60)
 
 
-def refuse_retry(shop: JournalShop, lookup: Stub | None) -> None:
+def refuse_retry(shop: Shop, lookup: Stub | None) -> None:
     charge(shop, TimeoutError(), DeclinedError(), DeclinedError(), lookup=lookup, idempotent=3_600)
 
 
-def lose_charge(shop: JournalShop, response: object, lookup: Stub | None = None) -> None:
+def lose_charge(shop: Shop, response: object, lookup: Stub | None = None) -> None:
     shop.back_up()
     charge(shop, response)
     shop.restore()
@@ -55,19 +55,19 @@ def lose_charge(shop: JournalShop, response: object, lookup: Stub | None = None)
     charge(shop, "again", lookup=lookup)
 
 
-def deny_charge(shop: JournalShop) -> None:
+def deny_charge(shop: Shop) -> None:
     charge(shop, TimeoutError(), "again")
     shop.clock.advance(60)
     deny(shop)
 
 
-def leave_refusal_unanswered(shop: JournalShop) -> None:
+def leave_refusal_unanswered(shop: Shop) -> None:
     refuse_retry(shop, Stub(None))
     shop.clock.advance(60)
     refuse_retry(shop, Stub(None))
 
 
-def output_of(shop: JournalShop, command: str, *arguments: str) -> str:
+def output_of(shop: Shop, command: str, *arguments: str) -> str:
     """Run a command on the shop's open journal, and return its output as one line."""
     screen = Screen()
     with (
@@ -79,7 +79,7 @@ def output_of(shop: JournalShop, command: str, *arguments: str) -> str:
     return " ".join(f"{output.getvalue()} {screen.getvalue()}".split())
 
 
-def assert_agreement(shop: JournalShop, state: str, *, is_in_status: bool) -> None:
+def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
     with TestClient(create_app(shop.j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
         heading = site.get('/effect?key="k"').text.partition('id="heading"')[2]
     status, effects, show = output_of(shop, "status"), output_of(shop, "effects"), output_of(shop, "show", "k")
@@ -116,12 +116,12 @@ def assert_agreement(shop: JournalShop, state: str, *, is_in_status: bool) -> No
     ],
 )
 def test_state_has_one_name_and_one_advice(
-    shop: JournalShop, state: str, reach: Callable[[JournalShop], object], is_in_status: bool
+    shop: Shop, state: str, reach: Callable[[Shop], object], is_in_status: bool
 ) -> None:
     reach(shop)
 
     assert_agreement(shop, state, is_in_status=is_in_status)
 
 
-def test_running_effect_has_one_name_and_one_advice(shop: JournalShop) -> None:
+def test_running_effect_has_one_name_and_one_advice(shop: Shop) -> None:
     shop.j.effect("k", run=lambda: assert_agreement(shop, "running", is_in_status=False), reconcile=Stub(None))

@@ -17,7 +17,7 @@ from journal.contrib import http
 from journal.testing import ManualClock
 from tests.support.async_adapter import AsyncFacade
 from tests.support.http_server import TLS, Server, serve
-from tests.support.restores import JournalShop, Placed
+from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
 
@@ -226,7 +226,7 @@ def test_refusal_after_a_lost_attempt_is_retried(
 
     server.script += [*lost, refusal, 200]
     with ExitStack() as stack:
-        shop = JournalShop(tmp_path, stack, [new_journal_location()])
+        shop = Shop(tmp_path, stack, [new_journal_location()])
         shop.lose(recover_twice)
         shop.j.confirm_restored(logs=shop.logs)
         recover_twice()
@@ -283,7 +283,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
     server: Server, charge: Charge, tmp_path: Path
 ) -> None:
     with ExitStack() as stack:
-        shop = JournalShop(tmp_path, stack, [tmp_path / "restored"])
+        shop = Shop(tmp_path, stack, [tmp_path / "restored"])
         shop.lose(lambda: shop.j.effect("mail", run=shop.send))
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.append("new", Placed(), op_id="1")

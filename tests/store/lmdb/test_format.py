@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal._format.chain import chain
-from journal._format.records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
+from journal._format.records import CONTENT_FIELDS, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_value, log_key, with_checksum
 from journal._store import (
     digest,
@@ -24,12 +24,10 @@ from tests.support.golden import (
     REQUEST,
     TUPLE_KEY,
     build,
-    build_app,
+    erasure_rows,
     gap_rows,
     hex_rows,
-    publication_rows,
     replica_rows,
-    retention_rows,
     tag_rows,
 )
 from tests.support.journals import accept
@@ -96,21 +94,12 @@ def test_effect_takes_at_most_450_bytes(path: Path) -> None:
     assert (sizes[1] - sizes[0]) / 2_000 <= 450
 
 
-def test_app_writes_the_golden_rows(tmp_path: Path) -> None:
-    build_app(tmp_path / "app")
-    assert hex_rows(tmp_path / "app") == json.loads((DATA / "app-rows.json").read_text())
-
-
 def test_replica_writes_the_golden_rows(path: Path) -> None:
     assert replica_rows(path) == json.loads((DATA / "replica-rows.json").read_text())
 
 
-def test_retention_leaves_the_golden_rows(path: Path) -> None:
-    assert retention_rows(path) == json.loads((DATA / "retention-rows.json").read_text())
-
-
-def test_publish_writes_the_golden_rows(path: Path) -> None:
-    assert publication_rows(path) == json.loads((DATA / "publication-rows.json").read_text())
+def test_erasure_leaves_the_golden_rows(path: Path) -> None:
+    assert erasure_rows(path) == json.loads((DATA / "erasure-rows.json").read_text())
 
 
 def test_tag_writes_the_golden_rows(path: Path) -> None:
@@ -126,4 +115,4 @@ def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:
     values = [value for rows in files for key, value in rows.items() if key > log_key(0).hex()]
     records = [decode_value(bytes.fromhex(value)) for value in values]
     assert set(map(type, records)) == set(get_args(LogRecord))
-    assert set(map(type, filter(is_erased, records))) == {OperationRecord, LabelRecord, *CONTENT_FIELDS}
+    assert set(map(type, filter(is_erased, records))) == {OperationRecord, *CONTENT_FIELDS}

@@ -21,8 +21,6 @@ from journal._store import (
     CURSORS,
     OPEN,
     STEPS,
-    Basis,
-    Conflict,
     Decision,
     Pending,
     Reader,
@@ -36,7 +34,6 @@ from journal.admin import Admin
 from journal.errors import JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.journals import accept, leave_open, phases, sum_reducer
-from tests.support.mailer import Mailer
 from tests.support.postgres import sql
 from tests.support.stubs import Stub, unused
 from tests.support.threads import BackgroundCall
@@ -69,35 +66,23 @@ def test_round_trips(open_journal: Open, network: Network) -> None:
     assert trips(recover) == start + 20
 
 
-def test_round_trips_of_a_job(postgres_url: str, network: Network) -> None:
-    mailer = Mailer(postgres_url)
-    with contextlib.closing(mailer.app):
-        job = mailer.run("a", "mail:bob")
-
-        assert network.round_trips(lambda: mailer.submit("b")) == 1
-        assert network.round_trips(job.result) == 2  # the operation and the job
-
-
 @pytest.mark.parametrize("faults, round_trips", [([], 1), (["request"], 2), (["reply"], 2)])
 def test_batch_with_conflicts_is_answered_at_once(
     open_journal: Open, network: Network, faults: Any, round_trips: int
 ) -> None:
     commit(j := open_journal(), step("b"))
-    basis: Basis = set()
-    j._store.unconfirmed(basis).head()
-    writes = [step(name, basis=basis) for name in "abca"]
+    writes = [step(name) for name in "abca"]
     network.count, network.faults = 0, list(faults)
 
-    a, b, c, again, lost = commit(j, *writes, step("d", basis={(1, bytes(16))}))
+    a, b, c, again = commit(j, *writes)
 
     assert network.count == round_trips
     assert (a.position, c.position, j.head()) == (2, 3, 3)
-    found = [[row and row.position for row in conflict.rows.values()] for conflict in (b, again, lost)]
-    assert found == [[1, None], [2, None], [None, None]]
+    found = [[row and row.position for row in conflict.rows.values()] for conflict in (b, again)]
+    assert found == [[1, None], [2, None]]
 
 
-@pytest.mark.parametrize("merges, round_trips", [(False, 1 + 8 + 1), (True, 2 + 1)])
-def test_decisions_share_their_reads(open_journal: Open, network: Network, merges: bool, round_trips: int) -> None:
+def test_decisions_share_their_reads(open_journal: Open, network: Network) -> None:
     def decide(name: str, reader: Reader, _: object) -> Write:
         assert reader.get([CURSORS + b"shared"]) == reader.get([STEPS + encode_key(name)]) == [None]
         return step(name)
@@ -105,9 +90,9 @@ def test_decisions_share_their_reads(open_journal: Open, network: Network, merge
     j = open_journal()
     network.count = 0
 
-    results = commit(j, *[Decision(partial(decide, name), merges) for name in "abcdefgh"])
+    results = commit(j, *[Decision(partial(decide, name)) for name in "abcdefgh"])
 
-    assert network.count == round_trips
+    assert network.count == 1 + 8 + 1
     assert [receipt.position for receipt in results] == list(range(1, 9))
 
 
@@ -132,10 +117,10 @@ def test_unconfirmed_read_detects_lost_commits(open_journal: Open, postgres_url:
     reader = open_journal(readonly=True)
     sql(postgres_url, "TRUNCATE log, map")
 
-    assert j._store.unconfirmed(set()).head() == j.head()
+    assert j._store.unconfirmed().head() == j.head()
     assert j._store.is_restored
     with pytest.raises(journal.errors.JournalClosedError, match="lost commits"):
-        reader._store.unconfirmed(set()).head()
+        reader._store.unconfirmed().head()
 
 
 def test_receipts_of_a_busy_owner_are_deleted(open_journal: Open, postgres_url: str) -> None:
@@ -168,8 +153,7 @@ def test_opening_deletes_expired_owners_unless_they_are_needed(open_journal: Ope
 def test_witness_inside_a_pruned_run_is_not_lost_history(open_journal: Open, postgres_url: str) -> None:
     j = open_journal()
     commit(j, step("1"), step("2"))
-    idle, reader, basis = open_journal(), open_journal(readonly=True), set[Any]()
-    j._store.unconfirmed(basis).head()
+    idle, reader = open_journal(), open_journal(readonly=True)
     commit(j, *map(step, "345"))
     rows = [(STEPS + encode_key(name), None) for name in "1234"]
 
@@ -177,7 +161,7 @@ def test_witness_inside_a_pruned_run_is_not_lost_history(open_journal: Open, pos
 
     assert sql(postgres_url, "SELECT position FROM log ORDER BY 1") == [(4,), (5,)]
     assert (reader.head(), idle.head(), idle.restored()) == (5, 5, None)
-    assert type(commit(idle, step("6", basis=basis))[0]) is Conflict
+    assert type(commit(idle, step("6"))[0]) is Receipt
 
 
 def test_reuse_needs_no_lock_and_leaves_no_receipt(open_journal: Open, postgres_url: str) -> None:

@@ -5,8 +5,8 @@ The data table `TAGS` is a cache that only the application's code can compute. I
     value             changed by each commit with an event that has this value; commands guard it
     value + position  one event with this value
     mark              which events have their rows, for one declaration of a tag; commands guard it
-    TAG_COMPLETE      the tags for which every writer has to add rows; each append to a public stream guards it
-    TAG_RESETS        changed by each reset of a public stream; commands guard it
+    TAG_COMPLETE      the tags for which every writer has to add rows; each append to a stream guards it
+    TAG_RESETS        changed by each reset of a stream; commands guard it
 
 Consider a tag that is declared after some of its events were stored:
 

@@ -10,6 +10,7 @@ from functools import partial
 from typing import BinaryIO, Final, NamedTuple
 
 from journal import _store
+from journal._storage import former_jobs
 from journal._storage.lmdb import owners
 from journal._storage.lmdb.environment import open_private
 from journal._storage.lmdb.mirror import control, setting, writer
@@ -24,15 +25,18 @@ _TRANSACTION_ROWS: Final = 2_048
 
 def verify(directory: str) -> Iterator[Finding]:
     """Check every frame that a restore needs."""
+    job_rows: Changes = {}
     try:
         with MirrorFiles(directory) as mirror:
             older, last = mirror.read_headers()
             torn = _describe_torn_frame(mirror, last)
             for frame in _replay(mirror, older, last):
-                frame.changes()
+                job_rows |= {key: value for key, value in frame.changes().items() if former_jobs.is_job_row(key)}
     except CorruptRecordError as error:
         yield Finding("file", None, f"{error.reason}; {error.advice}")
     else:
+        if any(job_rows.values()):
+            raise former_jobs.refusal(directory)
         if torn:
             yield Finding("file", None, torn)
 
