@@ -17,7 +17,7 @@ from journal._codec.shape_changes import Rename, accepts, pair_classes
 from journal._codec.shapes import ClassShape, DeclaredShape, Shape, stored_field_types
 
 
-class Alternative(msgspec.Struct, frozen=True):
+class _Alternative(msgspec.Struct, frozen=True):
     """A class in a union of the running code."""
 
     annotation: Any
@@ -26,7 +26,7 @@ class Alternative(msgspec.Struct, frozen=True):
 
 def find_in_fields(previous: Shape, declared: DeclaredShape) -> Iterator[Rename]:
     """Yield the renames that lookalikes make in the fields of a type, at any depth."""
-    alternatives = list(map(Alternative, declared.annotations, declared.shape.classes))
+    alternatives = list(map(_Alternative, declared.annotations, declared.shape.classes))
     for old, index in pair_classes(previous, declared.shape):
         is_in_pydantic = codec_types.is_pydantic(declared.types[index])
         for key in sorted(old.fields.keys() & declared.shape.classes[index].fields.keys()):
@@ -35,11 +35,11 @@ def find_in_fields(previous: Shape, declared: DeclaredShape) -> Iterator[Rename]
                 continue
             for members in _unions(stored_field_types(declared.annotations[index])[key], seen=[]):
                 union = [each for each in alternatives if each.annotation in members]
-                yield from find_in_union(old_classes, union, is_in_pydantic=is_in_pydantic)
+                yield from _find_in_union(old_classes, union, is_in_pydantic=is_in_pydantic)
 
 
-def find_in_union(
-    old_classes: Sequence[ClassShape], union: Sequence[Alternative], *, is_in_pydantic: bool
+def _find_in_union(
+    old_classes: Sequence[ClassShape], union: Sequence[_Alternative], *, is_in_pydantic: bool
 ) -> Iterator[Rename]:
     """Yield the renames that lookalikes make in a union that takes the place of `old_classes`."""
     old_by_name = {old.name: old for old in old_classes}
@@ -72,7 +72,7 @@ def _reads_without_rename(old: ClassShape, new: ClassShape) -> bool:
     return (only_adds or only_removes) and accepts(reader=old, writer=new)
 
 
-def _may_reject_values(old: ClassShape, kept: Alternative, added: Alternative) -> bool:
+def _may_reject_values(old: ClassShape, kept: _Alternative, added: _Alternative) -> bool:
     """Return whether anything but the keys separates two classes, such as the values of a `Literal` field."""
     kept_class = codec_types.class_of(kept.annotation)
     added_class = codec_types.class_of(added.annotation)
