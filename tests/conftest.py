@@ -18,7 +18,6 @@ pytest_plugins = [
     "tests.support.timed_work",
     "tests.support.races",
     "tests.support.small_pages",
-    "tests.support.mailer",
     "tests.support.incident",
     "tests.support.locations",
 ]

@@ -6,8 +6,8 @@ import gzip
 import json
 import logging
 import os
+import time
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +17,9 @@ import structlog
 import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.old_logs import EVENTS
+from journal.admin import Admin
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
-from tests.support.mailer import BY, Mailer
+from tests.support.operators import BY
 
 
 def standard_logger(path: Path) -> Any:
@@ -49,11 +50,12 @@ def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
 @pytest.mark.slow
 def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with closing(Mailer(path, logger=json_logger(log))) as mailer:
-        for name in "ab":
-            mailer.run(name, f"quote:{name}", f"mail:{name}")
-        mailer.j.compact("a", 1)
-        assert mailer.j.prune_effects(settled_before=mailer.clock() + 1)
+    with journal.open(path, logger=json_logger(log)) as j:
+        j.append("orders", 1, op_id="1")
+        j.step("quote", lambda: 1)
+        j.effect("mail", run=lambda: "sent", request="bob")
+        j.compact("orders", 1)
+        assert j.prune_effects(settled_before=time.time_ns() + 10**9)
 
     assert run("audit", "logs", path, log).exit_code == 0
     assert "pruned" in {line.get("kind") for line in run_json("log", path)}
@@ -63,10 +65,11 @@ def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -
 
 def test_log_of_erased_events_and_effects_matches(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with closing(Mailer(path, logger=json_logger(log))) as mailer:
-        mailer.run("a", "mail:bob")
-        mailer.admin.erase_effect(("mail", "bob"), **BY)
-        mailer.admin.erase_stream("a", **BY)
+    with journal.open(path, logger=json_logger(log)) as j:
+        j.append("a", 1, op_id="1")
+        j.effect(("mail", "bob"), run=lambda: "sent", request="bob")
+        Admin(j).erase_effect(("mail", "bob"), **BY)
+        Admin(j).erase_stream("a", **BY)
 
     assert audit_findings(path, log) == []
 
@@ -250,7 +253,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
         for index, line in enumerate(lines)
         if line["event"] in EVENTS.values() and not failed_reconcile.items() <= line.items()
     }
-    not_written = {"effect_reported_late", "tombstones_recorded", "stream_made_private", "tags_changed"}
+    not_written = {"effect_reported_late", "tags_changed"}
     assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
     assert run("audit", "logs", path, log).exit_code == 0
 

@@ -13,7 +13,7 @@ from journal.cli.app import app
 from journal.errors import EffectConflictError, EffectUnresolvedError
 from tests.support.cli import Command, json_logger, run, run_json
 from tests.support.incident import Invoices
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import Stub
 
 

@@ -1,13 +1,10 @@
-"""A service without jobs whose payouts were made after its last backup."""
+"""A service whose payouts were made after its last backup."""
 
-import re
 from functools import partial
 from pathlib import Path
 
 import journal
 from tests.support.cli import json_logger
-
-JOB_WORDS = re.compile(r"\b(?:jobs?|family|families|handlers?|workers?|parked|reactions?|schedules?)\b", re.IGNORECASE)
 
 
 class RestoredPayouts:

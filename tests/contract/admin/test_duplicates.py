@@ -17,7 +17,7 @@ from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.incident import report_success_late
 from tests.support.journals import accept, leave_open, leave_uncertain
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import Clock
 
 

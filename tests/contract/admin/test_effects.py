@@ -13,7 +13,7 @@ from journal import Accepted, Committed, Intent, Journal, NotPerformed, Uncertai
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import Clock, Crash, Stub
 
 LOST = NotPerformed("not in the provider's log")

@@ -12,7 +12,7 @@ from journal._store import REFUSED, pack_u64
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.outbox import stored_entry
 from tests.support.postgres import sql
 from tests.support.races import Races

@@ -13,7 +13,7 @@ from journal._store import OwnerStatus
 from journal.admin import Admin
 from journal.errors import EffectInFlightError
 from tests.support.journals import phases
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import Clock, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub
 

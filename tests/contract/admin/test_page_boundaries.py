@@ -4,7 +4,7 @@ import pytest
 
 from journal import Committed, Intent, Journal
 from journal.admin import Admin
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.small_pages import NAMES, PAGE_SIZE
 from tests.support.stubs import Stub
 

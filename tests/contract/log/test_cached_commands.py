@@ -13,7 +13,7 @@ import journal
 from journal import Journal, Reducer, Refused, SequenceConflictError, Transaction
 from journal.admin import Admin
 from journal.errors import InvalidOperationError, OperationRefusedError, StateErasedError
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.races import Races
 
 Open = Callable[..., Journal]

@@ -9,7 +9,7 @@ import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, StateErasedError
 from journal._core.removal import compaction
 from journal.admin import Admin
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.postgres import connect
 from tests.support.races import Races
 

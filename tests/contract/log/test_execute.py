@@ -19,7 +19,7 @@ from journal import AlreadyCommitted, IdentityConflictError, Journal, Reducer, R
 from journal.admin import Admin
 from journal.errors import EffectPrunedError, InvalidOperationError, OperationRefusedError
 from tests.support.cli import run
-from tests.support.mailer import BY
+from tests.support.operators import BY
 
 Open = Callable[..., Journal]
 

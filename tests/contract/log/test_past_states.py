@@ -12,7 +12,7 @@ from journal import Journal, Reducer, StateErasedError
 from journal._core.log.snapshots import StateLoader
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCursorError
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.races import Races
 from tests.support.rows import snapshot_of
 

@@ -14,7 +14,7 @@ from journal._store import pack_u64, scan_all
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCompactionError, JournalBusyError, JournalFullError
 from tests.support import lmdb_files, rows
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until
 

@@ -22,7 +22,7 @@ from tests.contract.conftest import FACADES, Facade
 from tests.contract.maintenance.forgetting import DAY, LONGER, PERIOD, catch_up, forget, why_kept
 from tests.support.incident import report_success_late
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, sum_reducer
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall

@@ -12,7 +12,7 @@ from journal.admin import Admin
 from tests.support import cli
 from tests.support.forced_mirror import force_mirrors
 from tests.support.journals import leave_open
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.stubs import Clock
 
 pytestmark = [pytest.mark.lmdb, pytest.mark.not_on("win32", reason="a mirror needs shared locks")]

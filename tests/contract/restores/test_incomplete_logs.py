@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal.admin import Admin
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.restores import Placed, Shop
 
 

@@ -8,7 +8,7 @@ import journal
 from journal import EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal.admin import Admin
 from journal.cli.postgres import mark_restored
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 from tests.support.threads import BackgroundCall, wait_until

@@ -12,8 +12,8 @@ from journal import Accepted, Journal, NotPerformed
 from journal.admin import Admin
 from tests.faults.postgres.audit import Restore
 from tests.faults.postgres.shop import ROUTES, Order, Provider, new_orders, open_shop, request, work
-from tests.support.mailer import BY
 from tests.support.network import Proxy
+from tests.support.operators import BY
 from tests.support.postgres import Cluster
 from tests.support.processes import Processes
 from tests.support.restores import confirm_despite_gaps

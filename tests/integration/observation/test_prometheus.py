@@ -20,7 +20,7 @@ from tests.conftest import ROOT
 from tests.support.cli import run
 from tests.support.incident import Invoices
 from tests.support.journals import leave_uncertain
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.postgres import connect
 from tests.support.volumes import Volume
 

@@ -17,7 +17,7 @@ from journal.admin import Admin
 from journal.ui import create_app
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.payouts import Payouts
 
 ANSWERS = {

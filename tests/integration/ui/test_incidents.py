@@ -15,7 +15,7 @@ import journal
 from journal.admin import Admin
 from tests.integration.ui.support import JARGON, mounted
 from tests.support.incident import Invoices
-from tests.support.mailer import BY
+from tests.support.operators import BY
 from tests.support.restored_payouts import RestoredPayouts
 
 FAILED = "effects?failed=1"
