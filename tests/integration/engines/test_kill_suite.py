@@ -8,7 +8,13 @@ import pytest
 
 from tests.integration.docs.pages import ROOT
 
-pytestmark = pytest.mark.not_on("darwin", "2 | 2 | 2"),
+pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
+
+
+@pytest.mark.parametrize(
+    "part, counts",
+    [
+        ("plain", "2 | 2 | 2"),
         ("declared", "1, uncertain |  | "),
         ("key", "1 (2 requests) | 1 (2 requests) | 1 (2 requests)"),
         ("expired", "1, uncertain | 2 | 2"),
