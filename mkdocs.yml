@@ -135,7 +135,3 @@ nav:
           - api/operations.md
           - api/testing.md
           - api/integrations.md
-          - App (provisional):
-              - api/app.md
-              - api/jobs.md
-              - api/app-tools.md

@@ -13,21 +13,7 @@ PAGE = pathlib.Path(__file__).parent / "reference" / "cli.md"
 _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
 _SHARED_SECTION = re.compile(rf"^## Shared options\n.*?{_END}", re.DOTALL | re.MULTILINE)
-_SHARED_OPTIONS = {
-    "--all",
-    "--at",
-    "--dry-run",
-    "--actor",
-    "--log",
-    "--handler",
-    "--status",
-    "--prefix",
-    "--label",
-    "--error",
-    "--group",
-    "--parent",
-    "--reason",
-}
+_SHARED_OPTIONS = {"--actor", "--log", "--reason"}
 # The wording in commands without `--dry-run`, which the shared description also covers.
 _REQUIRED_REASON = "- `--reason TEXT`: Why you make this change. Required."
 
@@ -52,8 +38,8 @@ def renew(text: str) -> str:
 
 
 def shared_items() -> list[str]:
-    """Return the list items of the options that are described once. `journal cancel` has all of them."""
-    return [item(parameter) for parameter in COMMANDS["cancel"].params if parameter.opts[0] in _SHARED_OPTIONS]
+    """Return the list items of the options that are described once. `journal skip` has all of them."""
+    return [item(parameter) for parameter in COMMANDS["skip"].params if parameter.opts[0] in _SHARED_OPTIONS]
 
 
 def render(name: str) -> str:
@@ -64,7 +50,7 @@ def render(name: str) -> str:
     items = []
     shared = []
     for parameter in command.params:
-        # Compare the help too, because an option such as `--prefix` has another meaning in some commands.
+        # Compare the help too, because an option can have another meaning in some commands.
         if item(parameter) in shared_items() or item(parameter) == _REQUIRED_REASON:
             shared.append(f"`{parameter.opts[0]}`")
         elif not is_in_introduction(name, parameter):
@@ -78,7 +64,7 @@ def is_in_introduction(name: str, parameter: Any) -> bool:
     """Return whether the page's introduction describes this parameter of the command `name`."""
     if parameter.name == "path":
         return name != "store restore"
-    return syntax(parameter) in {"--json", "MODULE:APP"}
+    return syntax(parameter) == "--json"
 
 
 def item(parameter: Any) -> str:

@@ -6,11 +6,8 @@ A command keeps its options, but gets the IDs and files of an `Incident`. Omitte
 import contextlib
 import re
 import shlex
-import sqlite3
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,13 +15,11 @@ import pytest
 import journal
 from tests.integration.docs.pages import PAGES, read_blocks, read_commands
 from tests.support.cli import COMMANDS, GROUPS, json_logger, run
-from tests.support.incident import Collector
+from tests.support.incident import Invoices
 
 ALTERNATIVES = {
-    "retry": [["job_id", "--all", "--consumer"]],
-    "cancel": [["job_id", "--all"]],
     "cancel-timer": [["timer"]],
-    "erase": [["job_id", "--stream", "--effect"]],
+    "erase": [["--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
     "skip": [["position", "--all", "--stream"]],
     "cursor": [["--to", "--delete"]],
@@ -88,48 +83,38 @@ def complete(name: str, options: list[str]) -> set[str]:
     return wanted
 
 
-class Incident(Collector):
+class Incident(Invoices):
     """A journal in which a command finds something to do. `values` has the value for each parameter."""
 
     def __init__(self, location: str, new_location: Callable[[], str]) -> None:
-        super().__init__(location, grace=0, logger=json_logger(Path("app.log")))
-        self.charge.audit(lambda since, until: [])
-        self.app.read_model(lambda: sqlite3.connect("sales.db"), reset=["SELECT 1"], name="sales")(
-            lambda db, event: None
-        )
+        super().__init__(location, grace=0, logger=json_logger(Path("shop.log")))
         self.new_location = new_location
-        self.event = self.app.journal.append("orders", 1, op_id="order-1")
+        self.event = self.j.append("orders", 1, op_id="order-1")
         self.values: dict[str, Any] = {
             "path": self.location,
             "source": self.location,
             "destination": "copy",
-            "target": "documented:app",
-            "files": "app.log",
-            "job_id": "invoice-1",
+            "target": "invoice-1",
+            "files": "shop.log",
             "key": "invoice-1",
-            "kind": "handler",
+            "kind": "consumer",
             "name": "collect",
-            "handler": "collect",
             "stream": "orders",
             "position": self.event.position,
             "--accepted": '"ch-1"',
-            "--concurrency": 2,
             "--consumer": "receipts",
             "--error": "down",
             "--find": "TR-1",
-            "--handler": "collect",
             "--ignore-changes": "event",
             "--last": 10,
             "--limit": 1,
             "--log": "operator.log",
-            "--logs": "app.log",
+            "--logs": "shop.log",
             "--look-up-for": 0,
-            "--name": "charge",
             "--not-performed": "not found",
             "--port": 0,
             "--reason": "documented",
             "--since": "25h",
-            "--status": "parked",
             "--stream": "orders",
             "--through": 1,
             "--to": "end",
@@ -138,7 +123,7 @@ class Incident(Collector):
     def prepare(self, name: str, wanted: set[str]) -> None:
         """Cause the situation that a command is meant for."""
         if "--find" in wanted:
-            self.app.journal.effect("transfer", run=lambda: "TR-1")
+            self.j.effect("transfer", run=lambda: "TR-1")
         if name in ("skip", "cursor") or "--consumer" in wanted:
             self._fail_consumer()
             if wanted & {"--dismiss", "--resend"}:
@@ -150,62 +135,49 @@ class Incident(Collector):
             self._prepare_store(name, wanted)
         elif name == "resolve":
             self._prepare_effect(wanted)
-        elif wanted & {"--accept-changes", "--as-new"}:
-            self.change_argument("invoice-1")
         else:
-            self._prepare_job(name)
-        for group in self.admin.failures():
-            self.values.setdefault("--group", group.id)
+            self._prepare_other(name)
 
     def _fail_consumer(self) -> None:
         def refuse(*_: object) -> None:
             raise journal.NotPerformed("the mailbox is blocked")
 
-        self.app.journal.recover(
-            "receipts", start="beginning", intents=lambda event: [journal.Intent("receipt", run=refuse)]
-        )
+        self.j.recover("receipts", start="beginning", intents=lambda event: [journal.Intent("receipt", run=refuse)])
         self.values["name"] = "receipts"
 
     def _prepare_store(self, name: str, wanted: set[str]) -> None:
         if name == "store confirm-restored":
-            self.app.journal.backup("backup")
-            self.app.journal.effect("lost", run=lambda: "sent")
+            self.j.backup("backup")
+            self.j.effect("lost", run=lambda: "sent")
             self.values["path"] = self.new_location()
             journal.restore("backup", self.values["path"])
         elif name == "store restore" and "--mark" not in wanted:
-            self.app.journal.backup("backup")
+            self.j.backup("backup")
             self.values |= {"source": "backup", "path": self.new_location()}
         else:
-            self.app.recover()
+            self.recover()
 
     def _prepare_effect(self, wanted: set[str]) -> None:
+        self.recover()
         has_failed = "--failed" in wanted
-        self.park("invoice-1", failure=PermissionError if has_failed else TimeoutError)
+        self.fail("invoice-1", failure=PermissionError if has_failed else TimeoutError)
         [effect] = self.admin.attention(failed=has_failed)
         self.values |= {"target": "invoice-1", "--at": effect.record.position, "--group": effect.group}
 
-    def _prepare_job(self, name: str) -> None:
+    def _prepare_other(self, name: str) -> None:
         match name:
             case "effects acknowledge":
                 self.duplicate("invoice-1")
                 self.values["target"] = "invoice-1"
-            case "retry" | "cancel" | "deliver":
-                self.park("invoice-1")
             case "resume":
-                self.admin.pause("handler", "collect", actor="ann", reason="outage")
+                self.recover()
+                self.admin.pause("consumer", "collect", actor="ann", reason="outage")
             case "cancel-timer":
-                self.app.journal.cron("reports", "nightly", "30 2 * * *", "UTC", name="nightly")
+                self.j.cron("reports", "nightly", "30 2 * * *", "UTC", name="nightly")
                 self.values |= {"stream": "reports", "timer": "nightly"}
-            case "rebuild":
-                self.values["name"] = "sales"
-            case "jobs run-schedule":
-                self.app.recover()
-                self.values["name"] = "nightly"
-            case "audit providers":
-                self.app.recover()
             case _:
                 self.submit("invoice-1")
-                self.app.recover()
+                self.recover()
 
     def arguments(self, name: str, wanted: set[str]) -> Iterator[object]:
         for parameter in COMMANDS[name].params:
@@ -233,16 +205,13 @@ def incident(
 ) -> Iterator[Incident]:
     monkeypatch.chdir(tmp_path)
     incident = Incident(location, new_journal_location)
-    monkeypatch.setitem(sys.modules, "documented", SimpleNamespace(app=incident.app))
-    monkeypatch.setattr(sys, "path", list(sys.path))  # A command that imports an app adds the current directory.
     yield incident
-    incident.app.close()
+    incident.close()
 
 
 @pytest.fixture
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """End the commands that run until Ctrl+C as soon as they have started."""
-    monkeypatch.setattr("journal.cli.worker.stop_signals", lambda _: contextlib.nullcontext(lambda: None))
     monkeypatch.setattr("uvicorn.Server.run", lambda *_: None)
     monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)
 
@@ -270,7 +239,7 @@ def test_documented_command_succeeds_on_each_store(incident: Incident, command: 
     name, options = FOR_BOTH_STORES[command]
     wanted = complete(name, options)
     incident.prepare(name, wanted)
-    incident.app.close()
+    incident.close()
 
     result = run(*name.split(), *incident.arguments(name, wanted))
 
