@@ -46,7 +46,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     shop = Checkout(tmp_path)
     shop.cause_incident()
     with journal.open(shop.location) as j, pytest.raises(ValueError, match="needs the outcome NotPerformed"):
-        Admin(j).resolve_all(None, [], journal.Uncertain(), failed=True, actor="a", reason="r")
+        Admin(j).resolve_all([], journal.Uncertain(), failed=True, actor="a", reason="r")
     failed = ["resolve", shop.location, "--all", "--failed", "--reason", "new key"]
     resend = [*failed, "--not-performed", "refused", "--resend"]
     assert "several causes" in run(*resend, "--error", "HTTP").stderr

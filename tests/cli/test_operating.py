@@ -81,7 +81,7 @@ def test_answer_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
     accept_all = f"resolve --all --group {only_group(invoices)} --accepted null --reason r"
     assert "resolved 2 effects" in command(accept_all, 1).stdout
     (left,) = invoices.admin.attention()
-    assert invoices.admin.resolve_all(None, [left.record.position], Accepted("m"), **BY).skipped == 1
+    assert invoices.admin.resolve_all([left.record.position], Accepted("m"), **BY).skipped == 1
     with pytest.raises(EffectConflictError, match="sent again"):
         invoices.admin.resolve(left.record.key, Accepted("m"), **BY)
 

@@ -79,8 +79,8 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(
     "line, advice",
     [
-        ("audit --since 1h", "follow `journal audit` with one of: providers, logs"),
-        ("audit PATH service.log", "follow `journal audit` with one of: providers, logs"),
+        ("audit --since 1h", "follow `journal audit` with one of: logs"),
+        ("audit PATH service.log", "follow `journal audit` with one of: logs"),
         ("store", "follow `journal store` with one of: backup, restore"),
     ],
 )

@@ -206,7 +206,6 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
         )
         commands: list[tuple[int, list[object]]] = [
             (1, ["status", j.path]),
-            (0, ["jobs", j.path]),
             (0, ["cursor", j.path, "export", "--delete", "--dry-run"]),
             (0, ["store", "stats", j.path]),
             (0, ["store", "stats", j.path, "--streams"]),
@@ -220,7 +219,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             (0, ["resolve", j.path, "charge", "--uncertain", "--at", 6, "--reason", "asked by telephone"]),
             (0, ["store", "compact", j.path, "orders", "--through", 1]),
         ]
-        need_an_app = {"check", "retry", "cancel", "deliver", "pause", "resume", "retire", "erase", "audit providers"}
+        need_a_consumer = {"retry", "skip", "pause", "resume"}
         need_exclusive_access = {"store vacuum", "store move", "store migrate"}
         listed = {name for name, each in COMMANDS.items() if each.rich_help_panel != "PostgreSQL" and not each.hidden}
         tested = {" ".join(map(str, arguments[:words])) for _, arguments in commands for words in (1, 2)}
@@ -229,13 +228,11 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "release-timers",
             "demo",
             "ui",
-            "worker",
-            "rebuild",
-            "skip",
+            "erase",
             "store confirm-restored",
             "store start-mirror",  # tests/cli/test_mirror.py runs these two beside an open journal.
             "store stop-mirror",
-            *need_an_app,
+            *need_a_consumer,
             *need_exclusive_access,
         }
         for status, arguments in commands:
