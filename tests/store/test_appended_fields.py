@@ -4,6 +4,7 @@ import ast
 import contextlib
 import shutil
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -30,12 +31,14 @@ def fulfil(j):
     return charges
 """
 START = """
+from datetime import timedelta
+
 with journal.open(location) as j:
     for order in ("forgotten", "erased", "compacted"):
         j.append(order, "placed", op_id="1")
     fulfil(j)
     j.append("waiting", "placed", op_id="1")
-    j.schedule("waiting", "expired", op_id="2", after=86_400)
+    j.schedule("waiting", "expired", op_id="2", after=timedelta(days=1))
 """
 FINISH = """
 with journal.open(location) as j:
@@ -83,7 +86,7 @@ def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
 
         assert Admin(j).erase_stream("erased", actor="ann", reason="request")
         j.compact("compacted", j.head())
-        j.forget_events(older_than=0, prefix="forgotten")
+        j.forget_events(older_than=timedelta(microseconds=1), prefix="forgotten")
         assert j.record(("forgotten", 1, "1", "charge")) is None
         assert list(j.verify()) == []
     if is_postgres_url(location):

@@ -133,8 +133,6 @@ def test_no_two_classes_share_a_name() -> None:
     counts = Counter(re.findall(r"^class _?(\w+)", source, re.MULTILINE))
 
     assert {name for name, count in counts.items() if count > 1} == {
-        # Each of these stands for the public class, and users see its name in an error, a signature or a repr.
-        "EffectInFlightError",
-        "EffectUnresolvedError",
+        # This stands for the public class, and users see its name in an error, a signature or a repr.
         "Journal",
     }
