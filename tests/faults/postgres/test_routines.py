@@ -19,13 +19,13 @@ from tests.support.golden import DATA
 from tests.support.network import pgbouncer
 from tests.support.postgres import Cluster, connect, sql, wait_for_row, with_schema
 from tests.support.provider import FileProvider
-from tests.support.releases import Fixture, load_dump
+from tests.support.releases import RC6, Fixture, load_dump
 from tests.support.threads import wait_until
 
 HASHES = {7: "acf85c734b733e96", 8: "4189edd2c5eb0885"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
-RC3 = Fixture("v1.0.0rc3", "defaults", "postgres")
+RELEASED = Fixture(RC6, "defaults", "postgres")
 
 OBJECTS = """
     SELECT oid::regprocedure::text AS name, proowner::regrole::text AS owner, proacl::text AS privileges,
@@ -129,7 +129,7 @@ def test_routines_of_the_last_release_are_reported_only_if_they_have_changed(
     journal.open(postgres_url).close()
     current = sql(postgres_url, OBJECTS)
     sql(postgres_url, f"DROP SCHEMA {postgres_url.rpartition('=')[2]} CASCADE")
-    RC3.load(postgres_url, tmp_path)
+    RELEASED.load(postgres_url, tmp_path)
     have_changed = sql(postgres_url, OBJECTS) != current
 
     journal.open(postgres_url).close()

@@ -8,11 +8,11 @@ from zipfile import ZipFile
 import pytest
 
 import journal
-from journal._format.records import STATUSES, JobRecord, LogRecord, Phase, StoredEffectEvent
+from journal._format.records import LogRecord, Phase, StoredEffectEvent
 from journal._format.tables import DATA_TABLES, INDEX_TABLES
 from journal._store import Reader, prefix_end
 from tests.support import postgres
-from tests.support.releases import RELEASE_NAMES, STORES, archive_path, fixtures_of
+from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, archive_path, fixtures_of
 
 TABLES = DATA_TABLES | INDEX_TABLES
 POSTGRES_TABLES = {"outbox", "held", "refused", "late_outcomes", "pending_outcomes"}
@@ -40,7 +40,7 @@ def tables_in(reader: Reader) -> set[str]:
 @pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     url = request.getfixturevalue("postgres_url") if store == "postgres" else None
-    fixtures = [fixture for release in RELEASE_NAMES for fixture in fixtures_of(release, store)]
+    fixtures = [fixture for release in CONTINUED_RELEASES for fixture in fixtures_of(release, store)]
     records = []
     tables = set()
 
@@ -58,7 +58,6 @@ def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, r
     assert {type(record) for record in records} == set(get_args(LogRecord))
     phases = {record.phase for record in records if isinstance(record, StoredEffectEvent)}
     assert set(Phase) - phases == (set() if url else {Phase.LATE})
-    assert {record.status for record in records if isinstance(record, JobRecord)} == set(STATUSES)
     assert set(TABLES.values()) - UNRELEASED_TABLES - tables == (set() if url else POSTGRES_TABLES)
 
 

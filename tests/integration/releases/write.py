@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from tests.support import postgres
-from tests.support.releases import RELEASES, SCHEMA, STORES, Fixture, checksum, run_program
+from tests.support.releases import RC6_WITH_JOBS, RELEASES, SCHEMA, STORES, Fixture, checksum, run_program
 
 
 def write(fixture: Fixture, server: str, work: Path) -> None:
@@ -32,11 +32,18 @@ def write(fixture: Fixture, server: str, work: Path) -> None:
         dump = postgres.run("pg_dump", "--rows-per-insert=1000", "--no-owner", "--schema", SCHEMA, server)
         fixture.write("dump.sql", re.sub(r"(?m)^\\.*\n", "", dump).encode())  # without the commands of psql
 
-    run_program(program, "finish", fixture.name, location, work)
-    fixture.write("provider-finished.jsonl", (work / "provider.jsonl").read_bytes())
-    fixture.write("report.json", (work / "report.json").read_bytes())
+    if fixture.release != RC6_WITH_JOBS:  # No later version can finish these.
+        run_program(program, "finish", fixture.name, location, work)
+        fixture.write("provider-finished.jsonl", (work / "provider.jsonl").read_bytes())
+        fixture.write("report.json", (work / "report.json").read_bytes())
     postgres.sql(server, f"DROP SCHEMA IF EXISTS {SCHEMA}, {SCHEMA}_original CASCADE")
     shutil.rmtree(work)
+
+
+def stores_for(name: str) -> tuple[str, ...]:
+    if name.startswith("mirror"):
+        return ("lmdb",)
+    return ("postgres",) if name == "outbox" else STORES
 
 
 def main(release: str, directory: str, *names: str) -> None:
@@ -44,8 +51,7 @@ def main(release: str, directory: str, *names: str) -> None:
         cluster = postgres.Cluster()
         cluster.start()
         for name in names:
-            stores = ["lmdb"] if name.startswith("mirror") else STORES
-            for store in stores:
+            for store in stores_for(name):
                 write(Fixture(release, name, store), cluster.url, Path(directory, store))
     print(checksum(release))
 
