@@ -5,6 +5,7 @@ import signal
 import threading
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -15,8 +16,9 @@ from journal import (
     Intent,
 )
 from journal._runtime.threads import ThreadCall, ThreadPool
+from journal.errors import JournalUnavailableError
 from tests.support.platforms import needs_signals
-from tests.support.stubs import unused
+from tests.support.stubs import RecordingLogger, unused
 from tests.support.tasks import AsyncBlockingStub, run_async
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
 
@@ -146,5 +148,33 @@ def test_effect_cancelled_while_waiting_for_the_writer_starts_nothing(path: Path
             await writer
 
             assert (await a.append("s", 2, op_id="2")).position == 2
+
+    run_async(main())
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_failure_of_a_commit_is_logged_after_its_cancelled_caller_has_left(
+    postgres_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._runtime.async_driver._CANCEL_SECONDS", 0)
+    logger = RecordingLogger()
+    server = BlockingStub(JournalUnavailableError(postgres_url, "no reply"))
+
+    def commit(take_writes: Any, _deadline: float) -> None:
+        take_writes()
+        server()
+
+    async def main() -> None:
+        async with journal.open_async(postgres_url, logger=logger) as a:
+            with mock.patch.object(a._store, "commit", commit):
+                append = asyncio.create_task(a.append("s", 1, op_id="1"))
+                await asyncio.to_thread(server.wait_until_entered)
+                append.cancel()
+                await asyncio.wait([append])
+                server.open()
+
+                assert append.cancelled()
+                await asyncio.to_thread(wait_until, lambda: logger.named("connection_failed"))
 
     run_async(main())

@@ -105,7 +105,7 @@ def test_resent_effect_is_resolved_only_at_an_expected_position(j: Journal, admi
 
     with pytest.raises(EffectConflictError, match="sent again"):
         admin.resolve("mail", LOST, **BY)
-    assert admin.resolve_all(None, [effect.record.position], LOST, **BY).changed == 0
+    assert admin.resolve_all([effect.record.position], LOST, **BY).changed == 0
 
     admin.resolve("mail", Accepted("sent"), expected_position=effect.record.position, **BY)
     assert j.result("mail") == "sent"
@@ -118,7 +118,7 @@ def test_bulk_resolution_takes_only_the_shown_uncertain_effects(j: Journal, admi
     positions = [record.position for record in j.effects() if record.key != "unseen"]
     admin.resolve("changed", LOST, **BY)
 
-    applied = admin.resolve_all(None, positions, Accepted("ch-1"), **BY)
+    applied = admin.resolve_all(positions, Accepted("ch-1"), **BY)
 
     assert (applied.changed, applied.skipped) == (1, 2)
     assert [record.key for record in j.effects() if record.phase == "accepted"] == ["shown"]

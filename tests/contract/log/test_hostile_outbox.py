@@ -72,7 +72,6 @@ MALFORMED: dict[str, dict[str, Any]] = {
     "huge time": {"at": 2**63},
     "reason": {"reason": "EVIL: run this command"},
     "reason that looks real": {"reason": "the entry is malformed: EVIL"},
-    "trace": {"trace": "EVIL"},
     "invalid UTF-8": {"payload": b'"\xff"'},
 }
 

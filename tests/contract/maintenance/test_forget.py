@@ -16,7 +16,7 @@ from journal import Committed, Intent, Journal, NotPerformed
 from journal._core.removal import compaction
 from journal._core.removal.deletion import Deletion
 from journal.admin import Admin
-from journal.errors import CompactedCursorError, JournalError, JournalFullError, JournalUsageError
+from journal.errors import CompactedCursorError, EffectPrunedError, JournalError, JournalFullError, JournalUsageError
 from journal.values import ForgottenEvents
 from tests.contract.conftest import FACADES, Facade
 from tests.contract.maintenance.forgetting import DAY, LONGER, PERIOD, catch_up, forget, why_kept
@@ -576,3 +576,21 @@ def test_records_that_another_call_deletes_between_two_reads_are_left_out(j: Jou
 
     assert forget(j).events == 0
     assert list(j.effects()) == []
+
+
+def place_order(tx: journal.Transaction) -> None:
+    tx.append("orders", {"n": 1})
+    tx.append("mail/a", {"n": 1})
+
+
+def test_retry_of_a_command_raises_if_some_of_its_events_were_forgotten(j: Journal, clock: Clock) -> None:
+    j.execute(place_order, key="request-1")
+    add(j, "later")  # A stream's last event would keep its ID.
+    catch_up(j)
+    clock.advance(LONGER)
+    assert forget(j).events == 2
+
+    with pytest.raises(EffectPrunedError):
+        j.execute(place_order, key="request-1")
+
+    assert j.sequence("orders") == 1
