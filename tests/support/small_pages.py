@@ -15,19 +15,15 @@ NAMES = list("abcdefgh")
 """Enough items for two full pages and part of a third."""
 
 CONSTANTS = (
-    "BATCH_JOBS",
     "BATCH_ROWS_MAX",
     "DROP_RECORDS_MAX",
     "KEYS_PER_READ",
-    "PAGE_JOBS",
     "PAGE_RECORDS",
     "PAGE_ROWS",
     "_BATCH_OPERATIONS",
     "_BATCH_WRITES_MAX",
     "_BUILD_EVENTS",
     "_CHECKED_WATCHES_MAX",
-    "_DECODED_JOBS_MAX",
-    "_PAGE_VALUES",
     "_TRANSACTION_ROWS",
 )
 

@@ -138,7 +138,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert not Admin(j).status().needs_operator
         now += 300 * 10**9
         status = Admin(j).status()
-        assert (status.needs_operator, status.unchecked, status.outbox, status.backlog_seconds) == (True, 1, 1, 300)
+        assert (status.needs_operator, status.unchecked, status.outbox, status.outbox_seconds) == (True, 1, 1, 300)
         assert j.stats().outbox_waiting == len(j.outbox()) == 1
         assert list(j.verify()) == []
         assert "drain(replace_checks=True)" in run("status", postgres_url).output
