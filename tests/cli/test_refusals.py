@@ -52,7 +52,7 @@ def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Pat
         (effect,) = shop.admin.attention()
 
         result = shop.command("resolve", tmp_path, "--all", "--group", effect.group, "--as-found", "--reason", "r")
-        applied = shop.admin.resolve_all(effect.name, [effect.record.position], "as-found", actor="ann", reason="r")
+        applied = shop.admin.resolve_all([effect.record.position], "as-found", actor="ann", reason="r")
 
         assert (result.exit_code, applied) == (1, Applied(changed=0, skipped=1))
         assert "resolve it alone" in result.stderr
