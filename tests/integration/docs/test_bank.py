@@ -1,4 +1,4 @@
-"""The bank example, started with its `run.py`. tests/faults/bank runs it with faults."""
+"""The bank example, started with its `run.py`."""
 
 import os
 import re

@@ -51,7 +51,7 @@ class Service:
         if not isinstance(event.data, Refund):
             return []
         pay = partial(self.paid.append, (event.stream, event.op_id, event.data.cents))
-        return [Intent(event.effect_key("pay"), pay)]
+        return [Intent(event.effect_key("pay"), pay, idempotent=False)]
 
     def close(self) -> None:
         self.journal.close()
