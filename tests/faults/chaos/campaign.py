@@ -28,7 +28,7 @@ from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.site import OUTAGE_ERRORS, PassingError, Site, patiently
 from tests.support.lines import read_lines
 from tests.support.processes import Processes
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 LOAD: Final = 2.5
 """The client's actions per second. Most send one request or a few."""
@@ -241,6 +241,8 @@ class Campaign:
         _wait_for_zero(lambda: 0 if self._load.is_done else len(self.client.notices.undelivered()))
         _wait_for_zero(lambda: 0 if self._load.is_done else patiently(self._count_unsettled_notices))
         self._stop_client()
+        # The newest worker may still be starting. It would empty the statement after we have seen it catch up.
+        wait_until(lambda: read_models.built_release(self._directory) == self.faults.release(), is_expensive=True)
         self._wait_for_cursors()
         _wait_for_zero(lambda: len(patiently(self.client.journal.outbox)))
         for worker in self.workers:

@@ -213,11 +213,12 @@ class Checks:
                     yield f"{entry.request.key} started during a pause"
 
     def _retry_after(self) -> Iterator[str]:
-        """Check that a throttled effect waits, unless a fault lost the answer or a pause may have ended the delay."""
+        """Check that a throttled effect waits, unless a fault lost the answer or the operator ended the delay."""
         throttled: dict[str, Entry] = {}
         for entry in self._sent_by_shop():
             earlier = throttled.pop(entry.request.key, None)
-            if entry.outcome == "throttled":
+            may_follow_a_resolution = entry.request.action in (shop.MAIL, "tickets")
+            if entry.outcome == "throttled" and not may_follow_a_resolution:
                 throttled[entry.request.key] = entry
             if earlier is None or entry.arrived_at >= earlier.answered_at + RETRY_AFTER:
                 continue

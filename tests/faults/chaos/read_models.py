@@ -33,6 +33,13 @@ def declare(directory: Path, release: int) -> list[sql.ReadModel]:
     return models
 
 
+def built_release(directory: Path) -> int:
+    """Return the release that has built the statement."""
+    with contextlib.closing(_connect(directory, "statement")) as db:
+        (version,) = db.execute("SELECT version FROM journal_projections").fetchone()
+    return int(version) - 1
+
+
 def _connect(directory: Path, name: str) -> sqlite3.Connection:
     db = sqlite3.connect(directory / f"{name}.db", timeout=LOCK_SECONDS)
     db.execute("PRAGMA synchronous = OFF")  # Only processes fail, and not the machine.
