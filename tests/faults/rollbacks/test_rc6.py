@@ -13,7 +13,7 @@ from journal.errors import JournalBusyError
 from tests.faults.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError
-from tests.support.postgres import Cluster, sql
+from tests.support.postgres import Cluster, connect, sql
 from tests.support.stubs import Boom, Stub, raising
 
 pytestmark = pytest.mark.needs("git history")
@@ -117,3 +117,30 @@ def test_role_that_does_not_own_an_rc6_schema_needs_the_new_routines(
 
         assert run("store", "migrate", owner).exit_code == 0
         set_and_cancel_timer(j)
+
+
+@pytest.mark.postgres
+def test_journal_whose_outbox_rc6_drained_after_a_restore_stays_usable(
+    rc6: Interpreter, postgres_url: str, tmp_path: Path
+) -> None:
+    """In that case, rc6 writes a type of record that this version never does."""
+    backup, restored, log = (str(tmp_path / name) for name in ("backup", "restored", "shop.log"))
+    with journal.open(postgres_url) as j:
+        with connect(postgres_url) as connection:
+            j.enqueue(connection, "order", "placed", op_id="first")
+        j.backup(backup)
+    sql(postgres_url, f"DROP SCHEMA {postgres_url.rpartition('=')[2]} CASCADE")
+    rc6.run(f"import logging; logger = logging.Logger('shop'); logger.addHandler(logging.FileHandler({log!r}))")
+    rc6.run(f"journal.restore({backup!r}, {postgres_url!r})")
+    rc6.run(
+        f"with journal.open({postgres_url!r}, logger=logger) as j: j.drain(); j.confirm_restored(without_logs=True)"
+    )
+
+    assert "durability/submission" in run("log", postgres_url).output
+    assert run("audit", "logs", postgres_url, log, "--complete").exit_code == 0
+    assert run("store", "move", postgres_url, restored).exit_code == 0
+    with journal.open(restored) as j:
+        j.compact("order", j.head())
+
+    assert list(journal.verify(restored)) == []
+    rc6.run(f"assert not list(journal.verify({restored!r}))")

@@ -8,14 +8,14 @@ from zipfile import ZipFile
 import pytest
 
 import journal
-from journal._format.records import LogRecord, Phase, StoredEffectEvent
+from journal._format.records import LogRecord, Phase, StoredEffectEvent, SubmissionRecord
 from journal._format.tables import DATA_TABLES, INDEX_TABLES
 from journal._store import Reader, prefix_end
 from tests.support import postgres
 from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, archive_path, fixtures_of
 
 TABLES = DATA_TABLES | INDEX_TABLES
-POSTGRES_TABLES = {"outbox", "held", "refused", "late_outcomes", "pending_outcomes"}
+POSTGRES_TABLES = {"outbox", "held", "refused", "submissions", "late_outcomes", "pending_outcomes"}
 """Only PostgreSQL has `enqueue`, and records the outcome of an attempt that another has overtaken."""
 UNRELEASED_TABLES = {"handled_failures", "timer_lists", "timer_queues"}
 """These are new in 1.0.0rc7, whose fixtures are written when it is released."""
@@ -55,7 +55,7 @@ def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, r
         if url:
             postgres.sql(url, f"DROP SCHEMA {url.rpartition('=')[2]} CASCADE")
 
-    assert {type(record) for record in records} == set(get_args(LogRecord))
+    assert set(get_args(LogRecord)) - set(map(type, records)) == (set() if url else {SubmissionRecord})
     phases = {record.phase for record in records if isinstance(record, StoredEffectEvent)}
     assert set(Phase) - phases == (set() if url else {Phase.LATE})
     assert set(TABLES.values()) - UNRELEASED_TABLES - tables == (set() if url else POSTGRES_TABLES)

@@ -27,7 +27,7 @@ from tests.support.releases import (
 CHECKSUMS = {
     "v1.0.0rc6": "e2f79be13cdf8035e134df8ba33458f4d8e2e29a5cb3ebb6f89da9c63479d5e4",
     "v1.0.0rc6-all": "5561fe4b6dfa9aa70acc49770f3481c9606962ef5b80c04207f198bb62f4af62",
-    "v1.0.0rc6-jobs": "b12e9203f64229c1ef7c203f495e222fd4f75b6f5ab2f3503ca45bbe9bea76fb",
+    "v1.0.0rc6-jobs": "b4089513db123a341d8a865fe22118f9393d394122014791591727c6379c2f45",
 }
 
 FIXTURES = [

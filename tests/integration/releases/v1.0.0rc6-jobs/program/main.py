@@ -106,7 +106,7 @@ def outbox():
     """A job that is still in the outbox, between two events."""
     import psycopg
 
-    app = new_app()
+    app = new_app(readonly=True)  # A writable app would save its handler.
     welcome = declare_welcome(app)
     with psycopg.connect(LOCATION.partition("?")[0]) as connection:
         app.journal.enqueue(connection, "orders", Placed(2), op_id="before")
