@@ -60,6 +60,7 @@ def checkout(j: Journal, charge: Charge, lookup: Callable[[], object] | None = N
     """Recover an order, even past an uncertain charge. Return why the last pass stopped, or the charge's outcome."""
     j.append("orders", 1, op_id="a")
     intent = Intent("charge", charge, lookup, idempotent=DAY, permanent=http.Rejected, on_uncertain="continue")
+    stopped = None
     for _ in range(passes):
         stopped = j.recover(intents=lambda _: [intent]).stopped
     if stopped:
