@@ -1,7 +1,6 @@
 """`journal store migrate` replaces the routines and views that an earlier release has installed."""
 
 import contextlib
-import gzip
 import hashlib
 import re
 import threading
@@ -15,14 +14,13 @@ import pytest
 import journal
 from journal._runtime.handle import import_postgres
 from tests.support.cli import run, run_json
-from tests.support.golden import DATA
 from tests.support.network import pgbouncer
 from tests.support.postgres import Cluster, connect, sql, wait_for_row, with_schema
 from tests.support.provider import FileProvider
-from tests.support.releases import RC6, Fixture, load_dump
+from tests.support.releases import RC6, Fixture
 from tests.support.threads import wait_until
 
-HASHES = {7: "acf85c734b733e96", 8: "4189edd2c5eb0885"}
+HASHES = {7: "acf85c734b733e96", 8: "f6e1da23d3c64798"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
 RELEASED = Fixture(RC6, "defaults", "postgres")
@@ -40,10 +38,6 @@ OBJECTS = """
 Migrate = Callable[[str], None]
 
 
-def load_old_journal(url: str, release: str = "rc2") -> None:
-    load_dump(gzip.decompress((DATA / f"routines-{release}.sql.gz").read_bytes()), url)
-
-
 def run_command(url: str) -> None:
     result = run("store", "migrate", url)
     assert result.exit_code == 0, result.output
@@ -57,8 +51,8 @@ in_both_ways = pytest.mark.parametrize("migrate", [run_command, run_script])
 
 
 @pytest.fixture
-def old_url(postgres_url: str) -> str:
-    load_old_journal(postgres_url)
+def old_url(postgres_url: str, tmp_path: Path) -> str:
+    RELEASED.load(postgres_url, tmp_path)
     return postgres_url
 
 
@@ -108,19 +102,19 @@ def test_version_of_the_routines_matches_their_hash(postgres_url: str) -> None:
 
 
 @in_both_ways
-@pytest.mark.parametrize("release", ["rc1", "rc2"])
 def test_migrated_routines_and_views_equal_those_of_a_new_journal(
-    postgres_url: str, release: str, migrate: Migrate
+    postgres_url: str, tmp_path: Path, migrate: Migrate
 ) -> None:
     journal.open(postgres_url).close()
-    expected = sql(postgres_url, OBJECTS)
+    expected = set(sql(postgres_url, OBJECTS))
     sql(postgres_url, f"DROP SCHEMA {postgres_url.rpartition('=')[2]} CASCADE")
-    load_old_journal(postgres_url, release)
-    assert sql(postgres_url, OBJECTS) != expected
+    RELEASED.load(postgres_url, tmp_path)
+    assert not expected.issubset(sql(postgres_url, OBJECTS))
 
     migrate(postgres_url)
 
-    assert sql(postgres_url, OBJECTS) == expected
+    # A migration doesn't drop obsolete objects, because users may have views that depend on them.
+    assert expected.issubset(sql(postgres_url, OBJECTS))
 
 
 def test_routines_of_the_last_release_are_reported_only_if_they_have_changed(
@@ -139,10 +133,10 @@ def test_routines_of_the_last_release_are_reported_only_if_they_have_changed(
 
 @pytest.mark.parametrize("is_pooled", [False, True], ids=["direct", "pgbouncer"])
 def test_migration_under_load_fails_no_call_and_repeats_no_effect(
-    new_cluster: Callable[..., Cluster], provider: FileProvider, is_pooled: bool
+    new_cluster: Callable[..., Cluster], tmp_path: Path, provider: FileProvider, is_pooled: bool
 ) -> None:
     cluster = new_cluster()
-    load_old_journal(with_schema(cluster.url, "journal"))
+    RELEASED.load(with_schema(cluster.url, "journal"), tmp_path)
     route = pgbouncer(cluster) if is_pooled else contextlib.nullcontext(cluster.url)
 
     with route as url, traffic(url, provider):
@@ -159,22 +153,22 @@ def test_migration_waits_for_an_open_report_while_writers_continue(old_url: str,
             report.execute("SELECT * FROM outbox")  # By the time it reaches this view, a migration has locked the rest.
             migrated = pool.submit(migration.migrate, old_url)
             wait_for_row(old_url, "SELECT 1 FROM pg_locks WHERE relation = 'outbox'::regclass AND NOT granted")
-            report.execute("SELECT operation_position FROM jobs")
+            report.execute("SELECT position FROM effects")
             wait_for_progress()
         migrated.result()
 
-    sql(old_url, "SELECT event_position FROM jobs")
+    assert sql(old_url, "SELECT schema_version FROM header") == [(max(HASHES),)]
 
 
 def test_migration_by_a_superuser_keeps_owners_privileges_and_dependent_views(
-    new_cluster: Callable[..., Cluster],
+    new_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     url = with_schema(new_cluster().url, "journal")
     sql(url, "CREATE ROLE keeper LOGIN PASSWORD 'x'; CREATE ROLE shop LOGIN PASSWORD 'x'")
     sql(url, "GRANT CREATE ON DATABASE postgres TO keeper")
-    load_old_journal(url.replace("postgres@", "keeper:x@"))
+    RELEASED.load(url.replace("postgres@", "keeper:x@"), tmp_path)
     sql(url, "CALL grant_access('shop', 'writer'); GRANT EXECUTE ON FUNCTION enqueue_v6 TO PUBLIC")
-    sql(url, "CREATE VIEW public.report AS SELECT operation_position FROM jobs")
+    sql(url, "CREATE VIEW public.report AS SELECT position FROM effects")
     access = f"SELECT name, owner, privileges FROM ({OBJECTS}) AS objects"
     before = sql(url, access)
     sql(url, "DROP FUNCTION journal.crc32")  # It stands for a routine that a release adds.
@@ -184,7 +178,7 @@ def test_migration_by_a_superuser_keeps_owners_privileges_and_dependent_views(
     run_command(url)
 
     assert set(before) <= set(sql(url, access))
-    sql(url, "SELECT operation_position FROM public.report")
+    sql(url, "SELECT position FROM public.report")
     run_command(writer_url)
 
 
