@@ -41,9 +41,8 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
         assert j.discard_refused(3)
         assert j.retry_refused(4)
         assert (j.stats().outbox_waiting, j.stats().outbox_refused) == (1, 1)
-        j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 4))
-        with pytest.raises(journal.errors.OperationRefusedError, match="outbox entry 5"):
-            j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 5))
+        assert j.drain() == 1
+        assert [entry.id for entry in j.outbox()] == [5]
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
 
