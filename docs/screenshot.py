@@ -12,7 +12,6 @@ import pathlib
 import random
 import re
 import shlex
-import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,7 @@ import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from playwright.sync_api import Browser
 from rich.console import Console
@@ -42,42 +42,35 @@ class Order:
     cents: int
 
 
-def fill(app: journal.App, clock: ManualClock, database: pathlib.Path) -> None:
-    """Simulate an hour of orders, with a few lost mails and an outage of the payment provider at the end."""
+class CardDeclinedError(Exception):
+    """A permanent failure of a charge."""
+
+
+def fill(j: journal.Journal, clock: ManualClock) -> None:
+    """Simulate an hour of orders, with a declined card and two receipts that may have been lost."""
     rng = random.Random(5)  # noqa: S311 - reproducible sample data
 
-    @app.effect(match=["order"], not_performed=ConnectionError, retry=journal.Retry(attempts=2))
     def charge(order: Order) -> str:
-        clock.advance(rng.uniform(0.2, 0.9))
-        if order.number >= 1176:
-            raise ConnectionError("payments.example.com refused the connection")
+        if order.number == 1176:
+            raise CardDeclinedError("insufficient funds")
         return f"ch_{rng.randrange(16**8):08x}"
 
-    @app.effect(on_uncertain="continue")
     def send_receipt(order: Order) -> None:
-        clock.advance(rng.uniform(0.3, 1.5))
         if order.number in (1142, 1163):
             raise TimeoutError("the mail server did not answer")
 
-    @app.read_model(
-        lambda: sqlite3.connect(database), reset=["DROP TABLE IF EXISTS sales", "CREATE TABLE sales (cents)"]
-    )
-    def sales(db: sqlite3.Connection, event: journal.Committed[Order]) -> None:
-        db.execute("INSERT INTO sales VALUES (?)", (event.data.cents,))
-
-    @app.reaction(Order)
-    def fulfil(event: journal.Committed[Order]) -> None:
-        charge(event.data)
-        send_receipt(event.data)
-        app.sleep("cancellation-window", 240)
+    def fulfil(event: journal.Committed[Order]) -> Iterator[journal.Intent]:
+        order = event.data
+        yield journal.Intent(
+            ("charge", order.number), partial(charge, order), idempotent=False, permanent=CardDeclinedError
+        )
+        yield journal.Intent(("receipt", order.number), partial(send_receipt, order), idempotent=False)
 
     for number in range(1000, 1200):
-        clock.advance(rng.expovariate(1 / (9 if 1080 < number < 1160 else 26)))
+        clock.advance(rng.expovariate(1 / 18))
         email = f"{rng.choice(('ana', 'ben', 'chiara', 'dev', 'emeka'))}@example.org"
-        app.journal.append(f"order-{number}", Order(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
-        app.recover()
-    clock.advance(5)
-    app.recover()
+        j.append(f"order-{number}", Order(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
+        j.recover("fulfil", intents=fulfil, on_uncertain="continue")
 
 
 @contextlib.contextmanager
@@ -171,18 +164,17 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
         chromium() as browser,
-        contextlib.closing(journal.App(":memory:", events=Order, clock=clock, concurrency=1)) as app,
+        journal.open(":memory:", events=Order, clock=clock) as j,
     ):
-        fill(app, clock, pathlib.Path(directory) / "sales.db")
+        fill(j, clock)
         with (
-            stuck_consumer(app.journal),
-            app.worker(),
-            serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
+            stuck_consumer(j),
+            serve(create_app(j, authorize=lambda _request: "ana", allow_writes=True)) as url,
             browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
         ):
             page.goto(url)
-            top = page.get_by_role("heading", name="Activity").evaluate("node => node.getBoundingClientRect().top")
-            page.set_viewport_size({"width": 1280, "height": round(top) + 278})  # ends below the first row of charts
+            bottom = page.locator("#attention").evaluate("node => node.getBoundingClientRect().bottom")
+            page.set_viewport_size({"width": 1280, "height": round(bottom) + 20})
             page.screenshot(path=OUTPUT / "ui.png")
         save_effect_form(browser)
         write_payment_history(pathlib.Path(directory) / "shop.journal")
