@@ -87,7 +87,7 @@ class Operator:
         """Resend the refusals without checking them. That must not revive an event that was set aside."""
         records = [effect.record for effect in self._admin.attention(failed=True, limit=None)]
         positions = [record.position for record in records]
-        applied = self._admin.resolve_all(None, positions, NotPerformed("funded"), failed=True, resend=True, **SIGNED)
+        applied = self._admin.resolve_all(positions, NotPerformed("funded"), failed=True, resend=True, **SIGNED)
         for record in records:
             event, step = self._effect_of(record)
             event.note_action()
