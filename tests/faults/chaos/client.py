@@ -101,8 +101,7 @@ class Client:
         self.outages = Outages(provider, self.notices, faults)
         self._numbers = itertools.count()
         self._load = load
-        self._rounds = 0
-        self._deck = self._new_deck() if load else []
+        self._deck: list[Callable[[], None]] = []
 
         self.journal = service.open_journal(site)
         # Until a reader has a cursor, nothing keeps the notices for it, and it can't be paused.
@@ -113,8 +112,12 @@ class Client:
 
         self._agenda = sched.scheduler()
         self._agenda.enter(0, 0, self._poll)
-        self._agenda.enter(0, 0, self._tick)
+        self._tick()
         if load:
+            # The server's faults can block the client for most of a short run. Send
+            # every kind of request beforehand, so that the faults interrupt some work.
+            for action in self._new_deck():
+                action()
             self._agenda.enter(0, 0, self._submit_next)
         if site.is_long:
             self._agenda.enter(0, 0, self.append_notices)
@@ -137,9 +140,6 @@ class Client:
 
     def end_load(self) -> None:
         """End the outages and pauses, and send no further requests."""
-        if self._rounds == 1:  # Even the shortest run has every kind of request.
-            for action in self._deck:
-                action()
         self.is_submitting = False
         self.outages.end()
         self._resume()
@@ -150,7 +150,6 @@ class Client:
     # The load
 
     def _new_deck(self) -> list[Callable[[], None]]:
-        self._rounds += 1
         deck = [self._order, self._order, self._expense, self._expense, self._bookings, self._purchases, self._trips]
         deck += [self._invoice, self._transfers, self._transfers, self._coupons, self._refund]
         deck += [self._repetition, self._pause, self._check_and_rebuild]

@@ -76,7 +76,7 @@ class Endpoints:
     def _refund(self, name: str) -> object:
         restock = f"{name}/restock"
         send = partial(self._site.send, "restock", restock, is_idempotent=True)
-        receipts = {restock: self._journal.run_effect(restock, send)}
+        receipts: dict[str, object] = {restock: self._journal.run_effect(restock, send)}
 
         goods = f"{name}/goods"
         send = partial(self._site.send, "repay", goods)

@@ -98,7 +98,7 @@ class PassingError(Exception):
 
 def patiently(call: Callable[[], T], *other_errors: type[Exception]) -> T:
     """Repeat a call until the journal is available."""
-    errors = (*OUTAGE_ERRORS, *other_errors)
+    errors: tuple[type[Exception], ...] = (*OUTAGE_ERRORS, *other_errors)
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
         try:
