@@ -420,7 +420,7 @@ def test_log_prints_every_record_as_json(path: Path) -> None:
 
 @pytest.mark.parametrize("options", [("--reason", "x", "--not-performed"), ("--not-performed", "x", "--reason")])
 def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, options: tuple[str, ...]) -> None:
-    found = run("resolve", path, "--all", "--name", "mail", *options, "--dry-run")
+    found = run("resolve", path, "--all", "--prefix", "mail", *options, "--dry-run")
 
     assert found.exit_code == 2
     assert f"{options[-1]} needs a value before --dry-run" in found.stderr
@@ -448,7 +448,7 @@ def test_option_does_not_swallow_one_that_is_unknown_or_has_a_value(path: Path, 
 def test_option_with_dashes_is_an_id_only_after_two_hyphens(path: Path) -> None:
     word = "\N{EN DASH}dry\N{EN DASH}run"
 
-    refused = run("cancel", path, "--reason", "mistake", word)
+    refused = run("resolve", path, "--reason", "mistake", word)
 
     assert refused.exit_code == 2
     assert "has a dash instead of a hyphen" in refused.stderr
