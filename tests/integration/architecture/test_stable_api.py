@@ -59,9 +59,8 @@ def test_journal_exports_at_most_43_names() -> None:
 def test_library_has_the_name_of_each_documented_log_event_and_span() -> None:
     source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "journal").rglob("*.py"))
     names = stable_api.reference_names("Log events") + stable_api.reference_names("OpenTelemetry")
-    composed = ["effect_raised", "step_raised"]  # The library builds these from the kind of the call.
 
-    assert [name for name in names if f'"{name}"' not in source] == composed
+    assert [name for name in names if f'"{name}"' not in source] == []
 
 
 def test_views_have_the_documented_columns(postgres_url: str) -> None:

@@ -158,7 +158,7 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
 
     run_command("store", "restore", str(backup), location)
     *_, summary = cli.run_json("store", "confirm-restored", location, "--logs", log, "--dry-run")
-    assert summary["totals"] == {"effect": 3, "event": 1, "command": 1}
+    assert summary["totals"] == {"effect": 3, "event": 2, "command": 1}
 
     # Only the logged effects are then looked up, so one that was missed in the logs would run again.
     run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
