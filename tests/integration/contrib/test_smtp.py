@@ -170,7 +170,7 @@ def test_disconnect_in_a_long_message_is_not_performed(send: Send, server: Serve
         send(new_message(f"{'x' * 70}\n" * 100_000), connect)
 
 
-@pytest.mark.parametrize("fault", ["451 later", "554 spam"])
+@pytest.mark.parametrize("fault", ["400 no", "451 later", "554 spam"])
 def test_refused_message_is_not_performed(send: Send, server: Server, fault: str) -> None:
     server.faults = {FINAL: fault}
 
@@ -274,6 +274,25 @@ def test_text_arrives_unchanged(send: Send, server: Server) -> None:
 
     assert server.messages()[0].get_content() == text.replace("\n", "\r\n")
     assert server.envelopes[0].mail_options == ["BODY=8BITMIME"]
+
+
+def test_8bitmime_is_not_requested_unless_the_server_offers_it(send: Send, server: Server) -> None:
+    server.faults = {"250-8BITMIME": "250-DSN"}
+
+    send(new_message("Grüße"))
+
+    assert server.envelopes[0].mail_options == []
+
+
+@pytest.mark.parametrize("to, has_raw_subject", [("ann@example.org", False), ("jörg@example.org", True)])
+def test_headers_are_sent_as_utf8_only_if_an_address_needs_it(
+    send: Send, server: Server, to: str, has_raw_subject: bool
+) -> None:
+    send(new_message(To=to, Subject="Grüße"))
+
+    (envelope,) = server.envelopes
+    assert f"To: {to}".encode() in envelope.content
+    assert ("Grüße".encode() in envelope.content) == has_raw_subject
 
 
 def test_open_connection_can_be_used_again_after_a_refusal(send: Send, server: Server) -> None:
