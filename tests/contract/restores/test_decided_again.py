@@ -62,6 +62,18 @@ def test_logged_permanent_failure_is_recorded_again(shop: Shop, options: Any) ->
     assert Admin(shop.j).status().lost_effects == 0
 
 
+def test_logged_permanent_failure_counts_if_its_error_was_removed_from_the_logs(shop: Shop) -> None:
+    carrier = Stub(decline, "shipped")
+    shop.lose(lambda: work(shop, carrier, idempotent="forever"))
+    (log,) = shop.logs
+    log.write_text(log.read_text().replace(" error='PermissionError: no such address'", ""))
+    shop.j.confirm_restored(logs=[log])
+
+    work(shop, carrier, idempotent="forever")
+
+    assert [record.error for record in shop.j.effects()] == ["The old logs show that it failed permanently"]
+
+
 def test_direct_call_gets_its_logged_failure_again_if_the_logs_are_read_twice(shop: Shop) -> None:
     carrier = Stub(decline, "shipped")
 

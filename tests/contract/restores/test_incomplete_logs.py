@@ -102,3 +102,11 @@ def test_gap_in_the_backup_does_not_count_as_records(shop: Shop, targets: list[A
 
     with pytest.raises(ValueError, match="max_missing=2,"):
         shop.j.confirm_restored(logs=logs)
+
+
+def test_line_that_only_refers_to_a_record_does_not_replace_its_missing_line(shop: Shop) -> None:
+    monday, tuesday, wednesday = lose_three_days(shop)
+    tuesday.write_text(f"effect_reused journal_id={shop.j.journal_id!r} position=4 key='tuesday'\n")
+
+    with pytest.raises(ValueError, match="max_missing=2"):
+        shop.j.confirm_restored(logs=[monday, tuesday, wednesday])
