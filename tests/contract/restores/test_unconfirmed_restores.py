@@ -21,10 +21,10 @@ class DeclinedError(Exception):
 
 
 def work_for_days(shop: Shop, intent: Intent) -> journal.Settled:
-    for _ in range(4):
+    for _ in range(3):
+        work(shop, intent)
         shop.clock.advance(DAY)
-        settled = work(shop, intent)
-    return settled
+    return work(shop, intent)
 
 
 def work(shop: Shop, intent: Intent) -> journal.Settled:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import journal
 from journal import Accepted, Intent, NotPerformed, current_attempt
 from journal.admin import Admin
-from journal.errors import EffectFailedError, EffectUncertainError, EffectUnresolvedError
+from journal.errors import EffectFailedError, EffectUnresolvedError
 from journal.testing import ManualClock
 from tests.faults.restores.enumeration.provider import RECEIPT, WINDOW_SECONDS, Answer, DeclinedError, Provider
 from tests.support.restores import confirm_despite_gaps
@@ -123,9 +123,7 @@ class Shop:
 
     def _call_directly(self) -> bool:
         lookup = None if self.kind.lookup == "none" else self._look_up
-        with contextlib.suppress(
-            EffectFailedError, EffectUncertainError, EffectUnresolvedError, NotPerformed, TimeoutError, DeclinedError
-        ):
+        with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed, TimeoutError, DeclinedError):
             if idempotent := _IDEMPOTENT[self.kind.guarantee]:
                 self.j.run_effect(ORDER, self._send, idempotent=idempotent, permanent=DeclinedError)
             else:
