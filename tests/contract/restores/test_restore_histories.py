@@ -473,11 +473,11 @@ def test_line_that_reports_no_commit_does_not_count_as_an_info_line(shop: Shop) 
     "line",
     [
         "the application has opened journal_id {own}",
-        "opened journal_id='{own}' closed journal_id='{own}'",
+        "counting effect_reused journal_id='{own}/orders'",
         "the application logs each journal_id and position",
         "effect_intended journal_id='{other}' position=9 key='{own}' attempt=1 kind='durability/effect'",
     ],
-    ids=["own-id", "two-messages", "field-names", "other-journal"],
+    ids=["own-id", "longer-id", "field-names", "other-journal"],
 )
 def test_line_that_is_about_no_record_of_the_journal_is_ignored(shop: Shop, line: str) -> None:
     shop.lose()
