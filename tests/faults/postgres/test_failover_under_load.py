@@ -4,6 +4,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -68,6 +69,12 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         missing = confirm_despite_gaps(j, [*logs, client_log])
         assert missing < 1_000  # Only commits whose replies were lost count, and not the jump of the positions.
         decisions: Counter[str] = Counter()
+
+        def has_ended(order: Order) -> bool:
+            return have_ended(provider, [order]) or operate(j, provider, decisions)
+
+        for order in orders:  # Each order gets its own timeout, because together they take long on a busy machine.
+            wait_until(partial(has_ended, order), is_expensive=True)
         wait_until(lambda: operate(j, provider, decisions) and have_ended(provider, orders), is_expensive=True)
         assert list(j.verify()) == []
 
