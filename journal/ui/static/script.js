@@ -9,8 +9,7 @@ const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
 
 function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
-  // A form with data-renew is replaced until the operator uses it.
-  const kept = fresh.hidden ? "form[data-edited]" : "form:is(:not([data-renew]), [data-edited], :has(input:focus, button:focus))";
+  const kept = fresh.hidden ? "form[data-edited]" : "form";
   if (region.querySelector(kept)) {
     // Even an empty form keeps its position: the operator may have checked with the provider before a new attempt.
     region.querySelector(".stale").hidden = region.dataset.position === fresh.dataset.position;
