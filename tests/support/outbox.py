@@ -7,9 +7,6 @@ import msgspec
 
 from journal._store import OUTBOX, pack_u64
 
-FORGED_COPY = b'["order-1",1,1,"r","admin",1,{"$type":"Refund","cents":999999},false,1]'
-"""The input of a reaction's job, for an event that was never stored."""
-
 _DEFAULTS = {
     "stream": "work",
     "op_id": "1",
@@ -45,7 +42,7 @@ def insert_stored(connection: Any, row: bytes) -> int:
 
 
 def call_function(connection: Any, function: str, journal_id: str, **arguments: Any) -> int:
-    """Call `enqueue_v6` or `send_v6` with any arguments, and return the entry's ID. The default is a valid job."""
+    """Call `enqueue_v6` or `send_v6` with any arguments, and return the entry's ID. The default is a valid event."""
     defaults: dict[str, Any] = {"stream": b"work", "op_id": b"1", "at": time.time_ns(), "payload": b"1"}
     defaults |= {"not_before": 0, "handler": b"", "label_names": [], "label_values": [], "trace": b"", "root": 0}
     defaults |= {"metadata": b"", "in_reaction": False, "family": b""}

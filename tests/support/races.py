@@ -10,7 +10,7 @@ from tests.support.threads import BackgroundCall
 
 
 class Races:
-    """Each action runs once, in its own thread and outside any job. The library's code waits for it.
+    """Each action runs once, in its own thread. The library's code waits for it.
 
     Attributes:
         pending: The names of the functions whose actions have not run yet.

@@ -25,12 +25,14 @@ from journal._store import (
     OPEN,
     RESTORED_KEY,
     STEPS,
+    LastPage,
+    Reader,
     Receipt,
     Write,
+    checked,
     pack_u64,
     prefix_end,
     scan_all,
-    scan_valid_back,
 )
 from journal._support import files
 from journal.errors import CorruptRecordError
@@ -38,6 +40,18 @@ from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, flip, read_rows, step, write_rows
 from tests.support.stubs import Boom, Stub, raising, unused
 from tests.support.threads import BackgroundCall
+
+
+def keys_backwards(source: Reader, table: bytes, page_size: int) -> list[bytes]:
+    """Page through a table from its end, and raise `CorruptRecordError` at a corrupt row."""
+    keys: list[bytes] = []
+    end = prefix_end(table)
+    while page := source.scan_back(table, end, page_size):
+        keys += [row.key for row in checked(page)]
+        if isinstance(page, LastPage):
+            break
+        end = keys[-1]
+    return keys
 
 
 def index_rows(path: Path) -> dict[bytes, bytes]:
@@ -64,7 +78,7 @@ def test_flipped_byte_is_detected_and_never_hides_a_row(golden: Path, offset: in
         for table in INDEX_TABLES:
             assert len(list(scan_all(snapshot, table))) >= sum(key[:1] == table for key in rows)
             with contextlib.suppress(CorruptRecordError):
-                found = [row.key for row in scan_valid_back(snapshot, table, prefix_end(table), 2)]
+                found = keys_backwards(snapshot, table, 2)
                 assert found == [key for key in reversed(rows) if key[:1] == table]
         with contextlib.suppress(CorruptRecordError):
             page = snapshot.read_operations(None, 0, 100)
@@ -129,7 +143,7 @@ def test_backward_scan_never_passes_a_corrupt_row(path: Path, open_store: OpenSt
         with contextlib.closing(open_store()) as store:
             for page in (1, 2, 10):
                 with pytest.raises(CorruptRecordError):
-                    list(scan_valid_back(store, STEPS, prefix_end(STEPS), page))
+                    keys_backwards(store, STEPS, page)
 
 
 def test_write_that_meets_corruption_fails_alone(golden: Path, open_store: OpenStore) -> None:
