@@ -86,6 +86,23 @@ def test_uncertain_effect_stays_uncertain_after_erasure(j: Journal, admin: Admin
     assert (send.count, admin.status().uncertain) == (1, 1)
 
 
+@pytest.mark.parametrize("is_dismissed, attempts", [(False, 2), (True, 1)])
+def test_erasure_waits_for_a_queued_resend(j: Journal, admin: Admin, is_dismissed: bool, attempts: int) -> None:
+    send = Stub(TimeoutError(), "sent")
+    key = pass_uncertain_mail(j, send)
+    admin.resolve(key, NotPerformed("lost"), resend=True, **BY)
+
+    with pytest.raises(InvalidCompactionError, match="resend"):
+        admin.erase_stream("bob", **BY)
+
+    (event,) = j.read("bob")
+    if is_dismissed:
+        admin.dismiss_event("mailer", event.position, **BY)
+    j.recover("mailer", intents=mail(send))
+    admin.erase_stream("bob", **BY)
+    assert (send.count, list(j.read("bob"))) == (attempts, [])
+
+
 def test_content_that_is_still_needed_is_not_erased(j: Journal, admin: Admin) -> None:
     pass_uncertain_mail(j, Stub(TimeoutError()))
     j.save_cursor("reader", 0, stream="bob")
