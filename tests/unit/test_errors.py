@@ -66,6 +66,9 @@ def test_error_has_a_safe_message_and_survives_pickling(error: errors.JournalErr
     "template",
     [
         "cannot connect to postgresql://app:{0}@{0}/{0}@db:5432/app",
+        "postgresql://db/app?schema=orders&options={0}",
+        "postgresql://app:a?schema={0}@db/app",
+        "https://api.example/v1?schema={0}",
         "redis://:{0}@cache",
         "https://{0}{0}@github.com/a/b",
         "401 for url: https://api.example/v1?key={0}&access_token={0}&X-Amz-Signature={0}",
@@ -91,6 +94,8 @@ def test_credential_is_masked(template: str) -> None:
     [
         "postgresql://localhost:8000/ann@example.com",
         "cannot reach 'https://example.com/', or read /var/orders",
+        "postgresql://db:5432/app?schema=orders",
+        "cannot open 'postgresql://db:5432/app?schema=orders': it is too new",
         "max_tokens: 5, key='k'",
         "Basic authentication failed",
         "password is wrong",
