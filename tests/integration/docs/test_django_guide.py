@@ -32,6 +32,20 @@ with contextlib.suppress(LookupError), transaction.atomic():
     orders.place(8, "bob@example.org")
     raise LookupError
 """
+STOP_AT_THREE_PARALLEL_MAILS = """
+import os, signal, threading
+
+together = threading.Barrier(3, timeout=60)
+
+def deliver_together(key, deliver=mailer.deliver):
+    try:
+        together.wait()
+    finally:
+        os.kill(os.getpid(), signal.SIGTERM)
+    return deliver(key)
+
+mailer.deliver = deliver_together
+"""
 CARELESS_TEST = """
 import django.test
 from shop.events import get_journal
@@ -90,6 +104,18 @@ def test_command_finishes_its_running_effect_on_sigterm(j: journal.Journal) -> N
 
     assert [effect.phase for effect in j.effects()] == ["accepted"]
     assert FakeProvider("mail.db").deliveries() == {"order-7/placed": 1}
+
+
+@needs_signals
+@pytest.mark.usefixtures("j")
+def test_command_runs_more_effects_at_once_than_the_pool_has_connections() -> None:
+    extend("settings.py", "database['pool'] = {'min_size': 2}\n")
+    manage("shell", "-c", f"{PLACE_ORDER}orders.place(8, 'bob@example.org'); orders.place(9, 'eve@example.org')")
+    extend("shop/mails.py", STOP_AT_THREE_PARALLEL_MAILS)
+
+    manage("send_mails")
+
+    assert FakeProvider("mail.db").deliveries() == {f"order-{number}/placed": 1 for number in (7, 8, 9)}
 
 
 @pytest.mark.parametrize(
