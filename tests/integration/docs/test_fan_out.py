@@ -41,6 +41,28 @@ def test_batch_finishes_once(
     assert capfd.readouterr().out.count("summary:") == 1
 
 
+@pytest.mark.parametrize("sellers", [[], ["ann"]])
+def test_batch_cannot_be_started_again(sellers: list[str]) -> None:
+    batches = import_module("batches")
+    with journal.open(":memory:", events=batches.Event, state=batches.state) as j:
+        for _ in range(2):  # A retry of the same request is still fine.
+            j.execute(batches.start, "batch-1", sellers, key="first")
+
+        with pytest.raises(journal.Refused, match="already been started"):
+            j.execute(batches.start, "batch-1", ["ann", "bob"], key="second")
+
+
+def test_names_with_slashes_do_not_share_a_report() -> None:
+    batches = import_module("batches")
+    with journal.open(":memory:", events=batches.Event, state=batches.state) as j:
+        j.execute(batches.start, "batch-1", ["eu/ann"], key="first")
+        j.execute(batches.start, "batch-1/eu", ["ann"], key="second")
+
+        j.recover("payouts", intents=partial(import_module("payouts").payouts, j))
+
+        assert [event.stream for event in j.read(types=batches.Finished)] == ["batch-1", "batch-1/eu"]
+
+
 @pytest.mark.parametrize("has_handler, finished", [(True, [{"ann": "failed", "bob": "paid"}]), (False, [])])
 def test_batch_with_a_failed_payout_finishes_only_with_the_handler(has_handler: bool, finished: list[object]) -> None:
     if not has_handler:
