@@ -28,3 +28,14 @@ def test_approval_after_the_first_outcome_is_refused(tmp_path: Path, first: str,
 
             assert j.timers() == []
             assert approvals.bank.deliveries() == refunds
+
+
+@pytest.mark.parametrize("decision", ["requested", "timed out", "approve"])
+def test_decision_must_be_an_approval_or_a_rejection(tmp_path: Path, decision: str) -> None:
+    with listings("guides/timers.md", tmp_path):
+        approvals = import_module("approvals")
+        with (
+            journal.open(":memory:", state=approvals.refunds) as j,
+            pytest.raises(ValueError, match=f"not '{decision}'"),
+        ):
+            j.execute(approvals.decide, "refund-1", decision, key="decision")
