@@ -15,6 +15,7 @@ import pytest
 import journal
 from journal import Committed, Intent
 from journal.contrib import sql
+from journal.errors import IdentityConflictError, StateErasedError
 from journal.testing import FakeProvider
 from tests.faults.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
 from tests.integration.docs.pages import ROOT, write_files
@@ -61,6 +62,18 @@ def sales(db, event):
 app.journal.append("ann", Placed(1), op_id="placed", actor="clerk", metadata=dict(via="web"))
 app.recover()
 """
+ERASE_CUSTOMERS = """
+from journal.admin import Admin
+
+app.journal.append("bob", Placed(1), op_id="placed")
+app.recover()
+for customer in ("ann", "bob"):
+    Admin(app.journal).erase_stream(customer, actor="clerk", reason="asked")
+app.journal.reset("bob")
+app.journal.append("bob", Placed(2), op_id="returned")
+app.recover()
+app.close()
+"""
 
 
 @dataclass
@@ -83,11 +96,11 @@ def rc6(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def run_script(library: Path, name: str, location: str) -> str:
+def run_script(library: Path, name: str, *arguments: str) -> str:
     """Run a script with the library in a directory, and return what it prints."""
     environment = os.environ | {"PYTHONPATH": str(library)}
     done = subprocess.run(
-        [sys.executable, name, location], env=environment, capture_output=True, text=True, check=False
+        [sys.executable, name, *arguments], env=environment, capture_output=True, text=True, check=False
     )
     return done.stdout + done.stderr
 
@@ -116,7 +129,9 @@ def test_moved_service_neither_repeats_nor_loses_an_effect(
         service.run("sleeper = remind.submit('ann', id='ann'); app.recover()")
         assert "work is unfinished" in run_script(rc6, "export_events.py", old)
         service.run("sleeper.cancel('moved', force=True); app.recover(); app.close()")
-    assert run_script(rc6, "export_events.py", old) == ""
+    assert "add --accept-repeats" in run_script(rc6, "export_events.py", old)
+    assert not Path("events.jsonl").exists()
+    assert run_script(rc6, "export_events.py", old, "--accept-repeats") == ""
     assert "2 events imported" in run_script(ROOT, "import_events.py", new)
 
     sales = sql.ReadModel("sales", lambda: sqlite3.connect("sales.db"), add_sale, reset=RESET)
@@ -135,3 +150,31 @@ def test_moved_service_neither_repeats_nor_loses_an_effect(
     assert FakeProvider("provider.db").deliveries() == dict.fromkeys(expected, 1)
     with contextlib.closing(sqlite3.connect("sales.db")) as db:
         assert db.execute("SELECT * FROM sales").fetchall() == [("ann",), ("bob",), ("eve",)]
+
+
+def test_erased_events_stay_erased_after_the_move(
+    rc6: Path, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "CHANGELOG.md")
+    old, new = new_journal_location(), new_journal_location()
+    with contextlib.closing(Interpreter(rc6)) as service:
+        service.run(OLD_SERVICE.format(directory=str(tmp_path), location=old, reset=RESET))
+        service.run(ERASE_CUSTOMERS)
+
+    assert run_script(rc6, "export_events.py", old, "--accept-repeats") == ""
+    assert "1 events imported" in run_script(ROOT, "import_events.py", new)
+    assert "already has events" in run_script(ROOT, "import_events.py", new)  # It would erase Bob's new order.
+
+    with journal.open(new, events=Placed | ReminderDue) as j:
+        for customer in ("ann", "bob"):
+            with pytest.raises(IdentityConflictError):
+                j.append(customer, Placed(1), op_id="placed")
+        assert [event.op_id for event in j.read()] == ["returned"]
+        assert j.recover("send", intents=intents, start="beginning").ran == 0
+
+    orders = journal.Reducer(int, lambda count, _: count + 1, int)
+    with journal.open(new, events=Placed | ReminderDue, state=orders) as j:
+        assert j.load("bob").state == 1
+        with pytest.raises(StateErasedError):
+            j.load("ann")
