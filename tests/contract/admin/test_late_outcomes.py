@@ -45,7 +45,7 @@ def cut_off(j: Journal, empty_postgres_journal: str, clock: Clock) -> CutOff:
             call = BackgroundCall(lambda: charge(other, provider, **options))
             provider.wait_until_entered()
             try:
-                with mock.patch.object(j._store, "owner_statuses", lambda owners: dict.fromkeys(owners, silent)):
+                with mock.patch.object(j._store, "owner_status", return_value=silent):
                     yield
             finally:
                 provider.open()

@@ -3,7 +3,6 @@
 A command keeps its options, but gets the IDs and files of an `Incident`. Omitted arguments are added.
 """
 
-import contextlib
 import re
 import shlex
 from collections.abc import Callable, Iterator

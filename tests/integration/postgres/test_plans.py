@@ -153,7 +153,7 @@ def measure_reads(j: Journal, meter: Meter) -> None:
         "absent stream": lambda: store.read_operations("absent", 0, 5),
         "outline": lambda: store.read_operations("long", 0, 5, may_omit=True),
         "count": lambda: (store.count(STREAMS), j.head()),
-        "owners": lambda: store.owner_statuses([store.owner, 1, 2]),
+        "owners": lambda: store.owner_status(store.owner),
     }
     for name, query in queries.items():
         with meter.measure(name):
