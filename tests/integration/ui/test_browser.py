@@ -266,6 +266,14 @@ def test_slow_page_is_refreshed_less_often(page: Page, orders: Journal) -> None:
 
 
 @pytest.mark.parametrize("invoices", ["lmdb"], indirect=True)
+def test_long_event_id_is_not_cut_off(page: Page, invoices: Invoices) -> None:
+    invoices.fail("in-" + "1" * 100, failure=PermissionError)
+    with mounted(invoices.j) as client:
+        page.goto(f"{client.base_url}effects?failed=1")
+
+        assert page.locator("td.event").evaluate("cell => cell.scrollWidth <= cell.clientWidth")
+
+
 def test_list_that_changes_keeps_its_selection(page: Page, invoices: Invoices) -> None:
     page.clock.install()
     invoices.fail("in-1", failure=PermissionError)
