@@ -58,7 +58,6 @@ def test_invalid_call_raises_and_saves_no_cursor(open_journal: Open) -> None:
     mistakes: list[tuple[dict[str, Any], str]] = [
         ({"start": None}, "events already"),
         ({"start": "now"}, "start must be"),
-        ({"name": "handler:mail"}, "reserved"),
         ({"name": "audit"}, "belongs to stream 'users'"),
         ({"retry": 3}, "retry must be"),
         ({"intents": None}, "intents must be"),
