@@ -105,6 +105,16 @@ def test_lost_answer_never_reaches_the_model(
     assert j.unfinished() == []
 
 
+def test_imported_turn_is_not_answered_again(j: journal.Journal) -> None:
+    j.import_events([{"stream": "chat-1", "op_id": "message-1", "at": 10**18, "data": "Refund order 7."}])
+    chat = plain_chat(j, insist)
+
+    assert chat("message-2", "Thanks.") == "Thanks."
+    with pytest.raises(ValueError, match="was imported"):
+        chat("message-1", "Refund order 7.")
+    assert count_refunds() == 0
+
+
 def test_model_that_sees_the_error_pays_again(j: journal.Journal) -> None:
     edit("with_langgraph.py", "OutcomeUnknown(GraphBubbleUp)", "OutcomeUnknown(Exception)")
     chat = langgraph_chat(j, insist)
