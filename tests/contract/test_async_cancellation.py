@@ -1,6 +1,7 @@
 """Task cancellation and event loop shutdown."""
 
 import asyncio
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 
 import journal
 from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Uncertain
+from journal._runtime.async_driver import AsyncDriver
 from journal.errors import EffectInFlightError, JournalClosedError
 from tests.support.journals import wait_for_waiters
 from tests.support.peer import Peer
@@ -745,3 +747,46 @@ def test_sync_run_can_use_sync_api(path: Path) -> None:
             assert threads != [threading.get_ident()]
 
     run_async(main())
+
+
+@pytest.mark.needs("eager tasks")
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
+def test_eager_task_factory_starts_no_step_before_its_caller_yields(path: Path) -> None:
+    started: list[str] = []
+
+    async def body() -> None:
+        started.append("k")
+
+    async def main() -> None:
+        if sys.version_info >= (3, 12):
+            asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+        async with journal.open_async(path) as a:
+            step = spawn(a.step("k", body))
+            assert started == []
+            await cancel_and_wait(step)
+
+    run_async(main())
+
+
+def test_effect_that_is_cancelled_just_before_its_intent_records_nothing(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit = AsyncDriver._commit
+    never = unused()
+
+    async def main() -> None:
+        async def cancel_and_commit(driver: AsyncDriver, request: Any) -> Any:
+            caller.cancel()
+            await asyncio.wait([caller])
+            return await commit(driver, request)
+
+        async with journal.open_async(path) as a:
+            monkeypatch.setattr(AsyncDriver, "_commit", cancel_and_commit)
+            caller = spawn(a.effect("k", run=never))
+            await asyncio.wait([caller])
+            assert caller.cancelled()
+
+    run_async(main())
+
+    with journal.open(path) as j:
+        assert (j.record("k"), never.count) == (None, 0)

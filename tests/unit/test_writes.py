@@ -12,3 +12,7 @@ def test_parts_that_expect_different_versions_of_a_row_conflict_whichever_is_cur
 
 def test_combined_intent_still_conflicts_after_a_restore() -> None:
     assert combine([Write(), Write(restore_id="a"), Write()]).restore_id == "a"
+
+
+def test_combined_write_keeps_the_restore_time_that_a_part_expects() -> None:
+    assert combine([Write(), Write(restored_at=0), Write()]).restored_at == 0

@@ -257,7 +257,8 @@ def test_views_read_no_table_once_for_each_row(
 ) -> None:
     with meter.open() as j:
         prepare(j, cluster.url)
-        append_events(j, "orders", EFFECTS)
+        # While the log has only a few pages, the planner rightly prefers scanning them to using an index.
+        append_events(j, "orders", 3 * SIZE)
         for number in range(EFFECTS):
             j.effect(str(number), run=lambda: 1)
     sql(cluster.url, ADD_OWNERS)

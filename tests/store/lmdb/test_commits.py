@@ -116,6 +116,17 @@ def test_freed_pages_count_as_space_only_after_older_readers_end(open_store: Ope
 
 
 @pytest.mark.not_on("darwin", reason="the sizes assume pages of 4 KiB")
+def test_full_store_reuses_the_pages_that_its_last_commit_has_freed(open_store: OpenStore) -> None:
+    store = open_store(max_size=2**21)
+    assert commit(store, Write(rows=[(CURSORS + b"large", bytes(1_200_000))])) == [Receipt]
+    fill(store)
+    assert commit(store, Write(rows=[(CURSORS + b"large", None)], space_class=SpaceClass.CLEANUP)) == [Receipt]
+
+    assert commit(store, step("larger than the headroom", 700_000)) == [Receipt]
+    assert list(store.verify()) == []
+
+
+@pytest.mark.not_on("darwin", reason="the sizes assume pages of 4 KiB")
 def test_free_list_accounts_for_all_unused_pages(open_store: OpenStore, path: Path) -> None:
     store = open_store(map_size=2**26)
     with store._environment.lmdb.begin():  # The list grows a branch page and an overflow page.
