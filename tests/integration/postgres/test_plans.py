@@ -257,8 +257,9 @@ def test_views_read_no_table_once_for_each_row(
 ) -> None:
     with meter.open() as j:
         prepare(j, cluster.url)
-        # While the log has only a few pages, the planner rightly prefers scanning them to using an index.
-        append_events(j, "orders", 3 * SIZE)
+        # With one row per page in its statistics, the planner scans a short log even for a lateral subquery.
+        # The other cases need a short log, because only there does a plain join get a bad plan.
+        append_events(j, "orders", 3 * SIZE if prepare is analyze_one_event else EFFECTS)
         for number in range(EFFECTS):
             j.effect(str(number), run=lambda: 1)
     sql(cluster.url, ADD_OWNERS)
