@@ -67,10 +67,10 @@ def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
     send_all(live)
     with journal.open(copy) as j:
         j.confirm_restored(logs=[tmp_path / "old.log"])
-    assert "have not been redone: 3." in run("status", copy).stdout
+    assert "Missing since the restore (3)" in run("status", copy).stdout
     with journal.open(copy) as j:
         send_all(j)
-    assert "redone" not in run("status", copy).stdout
+    assert "Missing" not in run("status", copy).stdout
     assert "--pass-logged" not in run("status", copy).stdout  # No consumer is waiting for them.
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
     assert "resolved 3 effects" in run_printed(copy, "--accepted")

@@ -9,7 +9,7 @@ import pytest
 
 from journal import Accepted, Intent, NotPerformed, Settled, Uncertain
 from journal.admin import Admin
-from journal.admin._reports.overview import not_redone
+from journal.admin._reports.missing_effects import describe, read_missing
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 
@@ -178,7 +178,7 @@ def test_refusal_in_doubt_is_listed_as_started_until_it_is_redone(shop: Shop) ->
     be_refused(shop)
     restore(shop)
 
-    assert [each["outcome"] for each in not_redone(shop.j._store)] == ["started"]
+    assert [describe(shop.j._store, each)["outcome"] for each in read_missing(shop.j._store)] == ["started"]
 
 
 def test_refusal_of_a_repeat_does_not_outweigh_a_lost_success(shop: Shop) -> None:
