@@ -23,7 +23,7 @@ import pytest
 import journal
 from journal import Journal
 from journal.admin import Admin
-from tests.support.cli import json_logger, run, run_json
+from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.threads import wait_until
 
 CONFIRM = ("store", "confirm-restored", "copy", "--reason", "disk failure")
@@ -51,6 +51,10 @@ def intent(live: Journal) -> str:
 
 def open_account(tx: journal.Transaction) -> None:
     tx.append("eve", 1)
+
+
+def pay(tx: journal.Transaction, name: str) -> None:
+    tx.append(name, "paid")
 
 
 def is_confirmed() -> bool:
@@ -109,9 +113,51 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
     status = run("status", "copy")
     assert status.exit_code == 1
     (command,) = re.findall(r"`journal (store confirm-restored [^`]+)`", status.stdout)
-    assert run(*shlex.split(command)).exit_code == 0
+    dry_run = shlex.split(command)
+    changed, _ = run_json(*dry_run)
+    assert (changed["change"], changed["op_id"], changed["data"]) == ("event", "1", "ann")
+    listed = run(*dry_run).stdout
+    assert f'(position {changed["position"]}): "ann"' in listed
+
+    allow = printed_command(listed.replace("POSITION", str(changed["position"])), "store confirm-restored")
+    assert run(*allow).exit_code == 0
+    assert "Events that differ from the old logs: 0." in run(*dry_run).stdout
     with journal.open("copy") as restored:
         assert restored.recover("wages", intents=intents).stopped is None
+
+
+def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None:
+    live.append("opened", 1, op_id="0")
+    live.backup("copy")
+    live.execute(pay, "bob", key="may")
+    live.effect("wage", run=str)
+    with journal.open("copy") as restored:
+        restored.execute(pay, "ann", key="may")
+        restored.confirm_restored(logs=[LOG])
+
+    listed = run(*CONFIRM, "--dry-run").stdout
+
+    assert '"paid" (its command has changed' in listed
+    assert "--through" not in listed
+    assert "can't include 'command'" in run(*CONFIRM, "--ignore-changes", "command").stderr
+
+
+def test_lost_dismissal_is_repeated_at_the_position_that_the_dry_run_lists(live: Journal) -> None:
+    live.recover("payouts", intents=lambda _: [], start="end")
+    live.backup("copy")
+    lost = live.append("bob", 1, op_id="1")
+    Admin(live).skip_event("payouts", lost.position, force=True, **SIGNED)
+    Admin(live).dismiss_event("payouts", lost.position, **SIGNED)
+    with journal.open("copy") as restored:
+        restored.append("bob", 1, op_id="1")
+    assert "the dismissal of event '1'" in run(*CONFIRM, "--logs", LOG).stderr
+
+    _, (_, position) = losses("current_position")
+    for option in ("--force", "--dismiss"):
+        run_json("skip", "copy", "payouts", position, option, "--reason", "paid by hand")
+
+    assert losses() == [("event",)]
+    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
 
 
 def test_dry_run_lists_a_lost_correction_of_a_result(live: Journal) -> None:

@@ -5,15 +5,17 @@ import json
 import os
 import re
 import time
+import uuid
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import journal
-from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, _store
 from journal.admin import Admin
 from journal.errors import EffectConflictError
 from recovery import Stop
@@ -36,6 +38,10 @@ def pay_separately(tx: Transaction, names: list[str]) -> None:
 def pay_now(tx: Transaction, names: list[str]) -> None:
     for name in names:
         tx.append("wages", {"to": name, "at": time.time_ns()})
+
+
+def pay_in_new_stream(tx: Transaction, name: str) -> None:
+    tx.append(uuid.uuid4().hex, {"to": name})
 
 
 def pay_staff(tx: Transaction) -> None:
@@ -178,7 +184,8 @@ def test_changed_event_stops(payroll: Payroll, method: str) -> None:
     store("ann")
     payroll.confirm()
 
-    assert "--ignore-changes event --reason" in payroll.refusal()
+    assert "--dry-run" in payroll.refusal()
+    assert "--ignore-changes" not in payroll.refusal()
     assert (payroll.lookups, "ann" in payroll.paid) == (0, False)
 
 
@@ -190,7 +197,7 @@ def test_changed_request_stops_until_it_is_allowed(payroll: Payroll) -> None:
     payroll.lose_disk()
     payroll.confirm()
 
-    with pytest.raises(EffectConflictError, match="--ignore-changes request "):
+    with pytest.raises(EffectConflictError, match="another request under"):
         transfer("ann")
     assert payroll.j.record("wage") is None
     payroll.j.confirm_restored(ignore_changes=["request"])
@@ -266,7 +273,45 @@ def test_ignored_kinds_accumulate_and_cover_only_the_stored_events(payroll: Payr
     payroll.refusal()
 
 
-@pytest.mark.parametrize("kinds,error", [("event", TypeError), (["events"], ValueError)])
+def test_allowing_changes_through_a_harmless_one_stops_at_the_next(payroll: Payroll) -> None:
+    payroll.j.append_all("wages", [("1", {"to": "cy", "at": 1}), ("2", {"to": "bob"})])
+    payroll.lose_disk()
+    cy = payroll.j.append("wages", {"to": "cy", "at": 2}, op_id="1")
+    ann = payroll.j.append("wages", {"to": "ann"}, op_id="2")
+    payroll.confirm()
+    with pytest.raises(ValueError, match="after the journal's end"):
+        payroll.j.confirm_restored(ignore_changes=["event"], through=ann.position + 1)
+    with pytest.raises(ValueError, match="Add ignore_changes"):
+        payroll.j.confirm_restored(through=cy.position)
+
+    payroll.j.confirm_restored(ignore_changes=["event"], through=cy.position)
+
+    stop = payroll.recover()
+    assert stop
+    assert (stop.position, payroll.paid) == (ann.position, ["cy", "bob"])
+
+
+def test_command_with_a_random_stream_stops_although_rc6_has_allowed_its_change(payroll: Payroll) -> None:
+    def allow_as_rc6_did(reader: _store.Reader, _: object) -> _store.Write:
+        restore = _store.read_restored(reader)
+        assert restore
+        allowed = replace(restore, ignored_changes={"command": reader.head()})
+        return _store.Write(rows=[(_store.RESTORED_KEY, _store.encode(allowed))])
+
+    def commit() -> Any:
+        yield _store.Decision(allow_as_rc6_did)
+
+    payroll.j.execute(pay_in_new_stream, "bob", key="may")
+    payroll.lose_disk()
+    payroll.j.execute(pay_in_new_stream, "bob", key="may")
+    payroll.confirm()
+    payroll.admin.journal._run(commit())
+
+    assert "another command" in payroll.refusal()
+    assert payroll.paid == ["bob"]
+
+
+@pytest.mark.parametrize("kinds,error", [("event", TypeError), (["events"], ValueError), (["command"], ValueError)])
 def test_invalid_kind_confirms_nothing(payroll: Payroll, kinds: Any, error: type[Exception]) -> None:
     payroll.lose_disk()
 
