@@ -1,10 +1,14 @@
 """An operator in another process, which may have another version of the library."""
 
+import inspect
+from functools import partialmethod
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import journal
+from journal.admin import Admin
 from tests.faults.repairs.model import Model
 from tests.faults.repairs.operators import Operator
 from tests.faults.repairs.service import Clock
@@ -31,7 +35,14 @@ class RemoteOperator:
         return call
 
 
+def _adapt_to_rc6() -> None:
+    """Supply the first argument that `resolve_all` had in 1.0.0rc6, if this process runs that version."""
+    if "name" in inspect.signature(Admin.resolve_all).parameters:
+        patch.object(Admin, "resolve_all", partialmethod(Admin.resolve_all, None)).start()
+
+
 def attend(location: str, seed: int) -> None:
+    _adapt_to_rc6()
     clock, random = Clock(), Random(seed)
     with journal.open(location, clock=clock, logger=RecordingLogger()) as j:
         while True:
