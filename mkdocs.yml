@@ -118,6 +118,7 @@ nav:
   - Reference:
       - reference/guarantees.md
       - reference/hazards.md
+      - reference/limits.md
       - reference/cli.md
       - reference/errors.md
       - reference/observability.md
