@@ -20,8 +20,9 @@ import pytest
 
 import journal
 from journal._storage.lmdb import environment, reader
-from journal._storage.lmdb.format import HEADER_KEY, is_valid, log_key, with_checksum
-from journal._store import META
+from journal._storage.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
+from journal._store import CURSOR_ACTIONS, META
+from journal.admin import Admin
 from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import flip, read_rows
 from tests.support.stubs import Boom, RecordingLogger
@@ -163,6 +164,47 @@ def test_record_is_not_written_again_beside_a_corrupt_one(tmp_path: Path) -> Non
     file = str(tmp_path / "data.mdb")
     with environment.open_private(file, readonly=False) as private, pytest.raises(CorruptRecordError):
         private.run(rewrite, write=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start", [b"Zm", b"Pm"], ids=["unknown table", "table out of order"])
+@pytest.mark.parametrize("cursors", range(6))  # These rows decide whether LMDB's search meets the corrupt key.
+def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, start: bytes, cursors: int) -> None:
+    sent: list[str] = []
+
+    def mails(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("mail"), run=partial(sent.append, event.op_id), idempotent=False)]
+
+    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+        for number in range(cursors):
+            j.save_cursor(f"cursor-{number}", 0)
+        j.recover("mail", intents=mails, start="beginning")
+        Admin(j).pause("consumer", "mail", actor="eve", reason="wrong template")
+        j.append("orders", 1, op_id="1")
+    (pause,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSOR_ACTIONS)]
+    file = tmp_path / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(pause, start + pause[2:]))
+
+    with contextlib.suppress(CorruptRecordError), journal.open(tmp_path, logger=RecordingLogger()) as j:
+        j.recover("mail", intents=mails, start="beginning")
+
+    assert sent == []
+    assert list(journal.verify(tmp_path))
+
+
+@pytest.mark.parametrize("start", [b"\x1em", b"Pm"], ids=["unknown table", "table out of order"])
+def test_not_even_an_owner_is_inserted_beside_a_row_whose_table_is_lost(tmp_path: Path, start: bytes) -> None:
+    key = CURSOR_ACTIONS + b"\x04mail"
+    row = key + with_checksum(key, bytes(8))
+    journal.open(tmp_path, logger=RecordingLogger()).close()
+    file = tmp_path / "data.mdb"
+    with environment.open_private(str(file), readonly=False) as private:
+        private.run(reader.Snapshot.put, key, bytes(8), write=True)
+        private.run(reader.Snapshot.put, OWNERS + b"\x01", bytes(8), write=True)
+    file.write_bytes(file.read_bytes().replace(row, start + row[2:]))
+
+    with environment.open_private(str(file), readonly=False) as private, pytest.raises(CorruptRecordError):
+        private.run(reader.Snapshot.put, OWNERS + b"\x00", bytes(8), write=True)
 
 
 def unpack_release(directory: Path) -> Path:
