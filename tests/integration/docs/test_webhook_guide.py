@@ -217,6 +217,58 @@ def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -
         assert [outcome(j, event) for event in events] == [("failed", 3), ("accepted", 2), ("accepted", 1)]
 
 
+def test_tenant_loses_nothing_while_its_endpoint_is_being_deployed(endpoints: Endpoints) -> None:
+    never_give_up()
+    orders = [f"order-{number}" for number in range(10, 30)]
+    statuses = [404] * 20 + [400, 401, 402, 403, 405, 410]
+
+    def reject() -> bytes:
+        status = statuses.pop(0)
+        if not statuses:
+            endpoints.answers.clear()
+        return response(status)
+
+    endpoints.register("cy")
+    endpoints.answers = dict.fromkeys(orders, reject)
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        events = [append(j, "cy", order) for order in orders]
+        wait_for_delivery(j, events[-1])
+        stop(sender)
+
+    assert [order for tenant, order in endpoints.accepted if tenant == "cy"] == orders
+
+
+def test_tenants_whose_name_servers_hang_block_no_other(endpoints: Endpoints, monkeypatch: pytest.MonkeyPatch) -> None:
+    hanging = [f"firm{number}" for number in range(33)]  # asyncio's own executor never has more than 32 threads.
+    for tenant in hanging:
+        Path("tenants", tenant).write_text(f"http://{tenant}.invalid/", encoding="utf-8")
+    edit("tenants/ann", "127.0.0.1", "localhost")
+    edit("deliveries.py", "timeout(10)", "timeout(3600)")
+    endpoints.statuses["bob"] = HTTPStatus.OK
+    monkeypatch.setenv("no_proxy", "*")
+    program = """
+import os, pathlib, sys, threading
+
+def hang(event, arguments):
+    if event == "socket.getaddrinfo" and (host := os.fsdecode(arguments[0])).endswith(".invalid"):
+        pathlib.Path(host).touch()
+        threading.Event().wait()
+
+sys.addaudithook(hang)
+import sender
+"""
+
+    with python("-c", program), journal.open(JOURNAL) as j:
+        wait_for_delivery(j, append(j, "ann", "before"))
+        for tenant in hanging:
+            append(j, tenant, "order-3")
+        wait_until(lambda: all(Path(f"{tenant}.invalid").exists() for tenant in hanging))
+        wait_for_delivery(j, append(j, "ann", "meanwhile"))
+
+    assert ("ann", "meanwhile") in endpoints.accepted
+
+
 def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures(endpoints: Endpoints) -> None:
     orders = [f"order-{number}" for number in range(10, 60)]
     four_days_ago = ManualClock(time.time_ns() - 4 * 86_400 * 10**9)
@@ -324,7 +376,7 @@ def test_only_the_status_of_a_response_is_read(endpoints: Endpoints) -> None:
         "broken": ("Content-Length: 100", b"too short"),
         "bomb": ("Content-Encoding: gzip, gzip", gzip.compress(gzip.compress(bytes(BOMB_BYTES)))),
     }
-    answers = [response(status, *body) for body in bodies.values() for status in (200, 404, 500, 200)]
+    answers = [response(status, *body) for body in bodies.values() for status in (200, 422, 500, 200)]
     orders = [f"{name}-{fate}" for name in bodies for fate in ("accepted", "refused", "retried")]
     endpoints.answers = dict.fromkeys(orders, lambda: answers.pop(0) if answers else response(200))
     program = f"""
