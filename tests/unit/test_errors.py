@@ -99,6 +99,9 @@ def test_credential_is_masked(template: str) -> None:
         "max_tokens: 5, key='k'",
         "Basic authentication failed",
         "password is wrong",
+        "invalid literal for int() with base 10: 'five'",
+        "failed to resolve host 'db': Name or service not known",
+        "Failed to parse: line 3",
         "effect ('token', 'a') failed",
     ],
 )
@@ -121,6 +124,8 @@ def test_ordinary_text_is_not_masked(text: str) -> None:
         "a?",
         "://a/.",
         "url: ",
+        "resolve host ",
+        "'a",
     ],
 )
 def test_masking_finishes_on_repetitive_text(unit: str) -> None:
