@@ -13,6 +13,7 @@ from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import move
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import MIRROR_KEY
+from journal.admin import Admin
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.cli import json_logger, run
 from tests.support.interpreter import Interpreter
@@ -207,6 +208,22 @@ def test_only_a_handled_failure_raises_the_level_even_in_the_old_logs(
         j.confirm_restored(logs=[log])
 
     assert level_of(live) == level_of(restored) == (TIMERS_LEVEL if is_declined else 0)
+
+
+def test_acknowledging_a_missing_effect_raises_the_level(tmp_path: Path) -> None:
+    copy, log = str(tmp_path / "copy"), tmp_path / "old.log"
+    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+        j.backup(copy)
+        j.run_effect("charge", lambda: "paid")
+    with journal.open(copy) as j:
+        j.confirm_restored(logs=[log])
+        Admin(j).acknowledge("another key", actor="ann", reason="refunded")
+    assert level_of(copy) == 0
+
+    with journal.open(copy) as j:
+        Admin(j).acknowledge("charge", actor="ann", reason="refunded")
+
+    assert level_of(copy) == TIMERS_LEVEL
 
 
 @pytest.mark.not_on("win32", reason="there are no mirrors")

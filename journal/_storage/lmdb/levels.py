@@ -37,5 +37,5 @@ def find_refusal(snapshot: Snapshot, environment: Environment, level: int) -> Jo
     pid = owners.find_below_level(snapshot, environment.descriptors[paths.OWNERS_FILE], level)
     if pid is None:
         return None
-    reason = "an earlier release, which doesn't know timers or on_permanent_failure, is being run on it"
+    reason = "an earlier release, which doesn't know timers, sagas or acknowledged losses, is being run on it"
     return JournalBusyError(environment.directory, pid, reason, "upgrade or stop that process, then retry")

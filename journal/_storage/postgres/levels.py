@@ -30,7 +30,7 @@ END $$;
 SELECT :schema.barrier();
 COMMIT;
 """
-_EARLIER_RELEASE: Final = "an earlier release, which doesn't know timers or on_permanent_failure"
+_EARLIER_RELEASE: Final = "an earlier release, which doesn't know timers, sagas or acknowledged losses"
 
 
 class Levels:

@@ -224,10 +224,13 @@ def test_success_in_later_logs_raises_the_alarm_until_it_is_acknowledged(agency:
     with pytest.raises(EffectFailedError):
         agency.j.result(key("charge"))
     assert agency.admin.acknowledge(key("charge"), **BY)
+    assert agency.admin.status().missing_effects == 1  # The tickets were sent too.
+    assert agency.admin.acknowledge(key("tickets"), **BY)
     assert not agency.admin.status().needs_operator
 
 
-def test_logged_late_success_raises_the_alarm_and_sends_no_tickets(agency: LoggingAgency) -> None:
+@pytest.mark.parametrize("is_refunded", [False, True])
+def test_logged_late_success_raises_the_alarm_and_sends_no_tickets(agency: LoggingAgency, is_refunded: bool) -> None:
     agency.only_charge()
     agency.decline()
     agency.back_up()
@@ -239,7 +242,9 @@ def test_logged_late_success_raises_the_alarm_and_sends_no_tickets(agency: Loggi
         print(json.dumps(late), file=file)
     agency.restore()
     agency.j.confirm_restored(logs=[agency.log])
+    if is_refunded:  # A second alarm would ask for a second refund.
+        assert agency.admin.acknowledge(key("charge"), **BY)
 
     assert (agency.stop_reason(), agency.requests) == (None, [])
-    assert [each.effect.record.reason for each in agency.admin.duplicates()] == ["handled"]
+    assert [each.effect.record.reason for each in agency.admin.duplicates()] == ([] if is_refunded else ["handled"])
     assert list(agency.j.verify()) == []

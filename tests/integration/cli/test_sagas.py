@@ -119,4 +119,7 @@ def test_late_success_is_reported_until_the_printed_command_acknowledges_it(agen
         assert "succeeded after it was compensated" in text
 
     run(*printed_command(status.stdout, "effects acknowledge"))
+    status = run("status", restored)
+    assert "Missing since the restore (1)" in status.stdout  # The tickets were sent too.
+    run(*printed_command(status.stdout, "effects acknowledge"))
     assert run("status", restored).exit_code == 0

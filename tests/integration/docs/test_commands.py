@@ -18,6 +18,7 @@ from tests.support.incident import Invoices
 
 ALTERNATIVES = {
     "cancel-timer": [["timer"]],
+    "effects acknowledge": [["target", "--lost"]],
     "erase": [["--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
     "skip": [["position", "--all", "--stream"]],

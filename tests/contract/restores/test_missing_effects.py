@@ -1,0 +1,300 @@
+"""Effects that only the old logs have: their alarm, their acknowledgement, and a repeat after that."""
+
+import contextlib
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import Accepted, Committed, EffectFailedError, Intent, NotPerformed, Reducer, Refused, Transaction
+from journal.admin import Admin
+from journal.errors import EffectUnresolvedError
+from tests.support.cli import printed_command, run, run_json
+from tests.support.operators import BY
+from tests.support.restores import Placed, Shop, deny
+from tests.support.stubs import Stub
+from tests.support.threads import wait_until
+
+SEATS = Reducer(initial=str, apply=lambda _, holder: holder, type=str)
+FIVE_MINUTES = 300
+LATE_REPEAT = ("acknowledged-lost", None)
+
+
+class DeclinedError(Exception):
+    pass
+
+
+def health(shop: Shop) -> str:
+    status = Admin(shop.j).status()
+    if status.needs_operator:
+        return "alarm"
+    return "catching up" if status.is_catching_up else "clear"
+
+
+def order(shop: Shop, **options: Any) -> None:
+    """Take an order, charge for it with the effect `k`, and ship it."""
+    shop.j.append("sales", Placed(), op_id="7")
+    charge = Intent("k", lambda: shop.send("charge"), **{"idempotent": "forever", **options})
+    ship = Intent("ship", lambda: shop.send("ship"), idempotent="forever")
+    shop.j.recover("sales", stream="sales", intents=lambda _: [charge, ship], on_uncertain="continue")
+
+
+def mail(shop: Shop) -> None:
+    shop.j.effect("k", run=shop.send, reconcile=shop.find)
+
+
+def lose_mail(shop: Shop) -> None:
+    shop.lose(lambda: mail(shop))
+    shop.j.confirm_restored(logs=shop.logs)
+
+
+def sell(tx: Transaction, customer: str) -> None:
+    is_taken = tx.load("seat")
+    if is_taken:
+        raise Refused("the seat is taken")
+    tx.append("seat", customer)
+
+
+@pytest.mark.parametrize("ending", ["redone", "acknowledged"])
+def test_customer_who_paid_and_has_no_seat_raises_the_alarm(targets: list[Any], tmp_path: Path, ending: str) -> None:
+    def payments(event: Committed) -> Iterator[Intent]:
+        def charge() -> str:
+            if event.data == "ann":
+                raise DeclinedError
+            return shop.send(event.data)
+
+        def free_seat() -> None:
+            shop.j.append("seat", "", op_id=f"free-{event.op_id}")
+
+        if event.data:
+            free = Intent(event.effect_key("free"), free_seat, idempotent="forever")
+            yield Intent(
+                event.effect_key("charge"),
+                charge,
+                reconcile=lambda: "paid" if event.data in shop.sent else None,
+                permanent=DeclinedError,
+                on_permanent_failure=lambda _: [free],
+            )
+
+    def buy(customer: str) -> None:
+        shop.j.execute(sell, customer, key=customer)
+        shop.j.recover("payments", intents=payments)
+
+    with contextlib.ExitStack() as stack:
+        shop = Shop(tmp_path, stack, targets, events=str, state=SEATS)
+        shop.j.append("seat", "", op_id="opened")
+        shop.back_up()
+        buy("ann")
+        buy("bob")
+        shop.restore()
+        buy("ann")
+        with pytest.raises(Refused):
+            buy("bob")
+        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.recover("payments", intents=payments)
+        shop.j.recover("payments", intents=payments)  # The seat's release is a new event.
+
+        assert health(shop) == "alarm"
+        shop.close()
+        status = run("status", shop.location)
+        assert status.exit_code == 1
+        assert "Missing since the restore (1)" in status.stdout
+        if ending == "redone":
+            buy("bob")
+        else:
+            assert run(*printed_command(status.stdout, "effects acknowledge")).exit_code == 0
+
+        shop.close()
+        assert (run("status", shop.location).exit_code, shop.sent) == (0, ["bob"])
+
+
+def test_effect_of_the_branch_that_a_lost_step_had_chosen_raises_the_alarm(shop: Shop) -> None:
+    def ship(cheapest: str) -> None:
+        def intents(event: Committed) -> list[Intent]:
+            carrier = shop.j.step(event.effect_key("carrier"), lambda: cheapest)
+            return [Intent(carrier, lambda: shop.send(carrier), idempotent=False)]
+
+        shop.j.recover("shipping", intents=intents)
+
+    shop.lose(lambda: ship("post"))
+    shop.j.confirm_restored(logs=shop.logs)
+    ship("courier")
+    shop.close()
+
+    (status,) = run_json("status", shop.location)
+    assert (status["needs_operator"], [each["key"] for each in status["not_redone"]]) == (True, ["post"])
+
+
+@pytest.mark.parametrize(
+    "error, expected", [(TimeoutError, "alarm"), (NotPerformed, "clear"), (DeclinedError, "clear")]
+)
+def test_failed_effect_is_missing_only_if_it_may_have_happened(
+    shop: Shop, error: type[Exception], expected: str
+) -> None:
+    def fail() -> None:
+        with pytest.raises((EffectFailedError, EffectUnresolvedError)):
+            shop.j.effect("k", run=Stub(error("no")), reconcile=shop.find, permanent=DeclinedError)
+
+    shop.lose(fail)
+    shop.j.confirm_restored(logs=shop.logs)
+
+    assert health(shop) == expected
+
+
+def test_stopped_consumer_is_catching_up_for_five_minutes(shop: Shop) -> None:
+    shop.j.recover("mails", intents=lambda _: [])
+    shop.lose(lambda: mail(shop))
+    with pytest.raises(ValueError, match="not confirmed"):
+        Admin(shop.j).acknowledge_lost(**BY)
+    shop.j.confirm_restored(logs=shop.logs)
+
+    shop.clock.advance(FIVE_MINUTES - 1)
+    assert health(shop) == "catching up"
+    with pytest.raises(ValueError, match="catching up"):
+        Admin(shop.j).acknowledge_lost(**BY)
+
+    shop.clock.advance(1)
+    assert health(shop) == "alarm"
+    assert (Admin(shop.j).acknowledge_lost(**BY), health(shop)) == (1, "clear")
+
+
+@pytest.mark.parametrize(
+    "stream, is_paused, expected",
+    [("orders", False, "catching up"), ("orders", True, "alarm"), ("new", False, "alarm")],
+)
+def test_later_only_the_older_events_of_a_healthy_consumer_count_as_catching_up(
+    shop: Shop, stream: str, is_paused: bool, expected: str
+) -> None:
+    lose_mail(shop)
+    shop.j.append("new", Placed(), op_id="8")
+    shop.clock.advance(FIVE_MINUTES)
+    may_finish = threading.Event()
+    slow = Intent("slow", may_finish.wait, idempotent="forever")
+
+    with (
+        shop.j.consumer("slow", stream=stream, start="beginning", intents=lambda _: [slow]),
+        contextlib.ExitStack() as stack,
+    ):
+        stack.callback(may_finish.set)
+        wait_until(lambda: shop.j.record("slow") is not None)
+        if is_paused:
+            Admin(shop.j).pause("consumer", "slow", **BY)
+
+        assert health(shop) == expected
+
+
+def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
+    shop.lose(lambda: [shop.j.effect(("mail", number), run=shop.send) for number in (1, 2)])
+    shop.j.confirm_restored(logs=shop.logs)
+    shop.close()
+    command = ("effects", "acknowledge", shop.location, "--reason", "kept", "--actor", "ann")
+
+    assert [run(*command, *more).exit_code for more in ([], ["k", "--lost"], ["--lost", "--at", "1"])] == [2, 2, 2]
+    assert [run(*command, '["mail",1]').exit_code for _ in range(2)] == [0, 1]
+
+    (status,) = run_json("status", shop.location)
+    notes = {each["key"]: each["acknowledgement"] for each in status["not_redone"]}
+    assert (status["missing_effects"], notes) == (1, {'["mail",1]': "kept (by ann)", '["mail",2]': ""})
+    assert list(shop.j.verify()) == []
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"idempotent": False, "reconcile": lambda: "paid"}], ids=["idempotent", "lookup"]
+)
+def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dict[str, Any]) -> None:
+    shop.lose(lambda: order(shop, **options))
+    shop.j.confirm_restored(logs=shop.logs)
+    admin = Admin(shop.j)
+    assert admin.acknowledge_lost(**BY) == 2
+    shop.sent.clear()
+
+    order(shop, **options)
+    assert (shop.doubt(), shop.j.record("ship"), health(shop)) == (LATE_REPEAT, None, "alarm")
+
+    position = admin.status().cursors[0].position
+    assert position is not None
+    admin.skip_event("sales", position, force=True, **BY)
+    admin.resolve("k", NotPerformed("refunded"), **BY)
+    admin.dismiss_event("sales", position, **BY)
+    order(shop, **options)
+    assert (shop.sent, health(shop)) == ([], "clear")
+
+
+def test_acknowledged_attempt_that_is_open_in_the_backup_is_not_retried(shop: Shop) -> None:
+    shop.j.run_effect("k", shop.back_up)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    Admin(shop.j).acknowledge("k", **BY)
+
+    with pytest.raises(EffectUnresolvedError):
+        shop.j.run_effect("k", shop.send)
+    shop.j.confirm_restored(logs=shop.logs)
+
+    assert (shop.doubt(), shop.sent, Admin(shop.j).status().lost_effects) == (LATE_REPEAT, [], 0)
+
+
+def test_acknowledgement_during_a_lookup_makes_the_effect_uncertain(shop: Shop) -> None:
+    def find_while_it_is_acknowledged() -> str:
+        Admin(shop.j).acknowledge("k", **BY)
+        return "mail"
+
+    lose_mail(shop)
+    shop.j.effect("k", run=shop.send, reconcile=find_while_it_is_acknowledged)
+
+    assert shop.doubt() == LATE_REPEAT
+
+
+def test_further_logs_keep_an_acknowledgement_and_raise_the_alarm_for_other_effects(shop: Shop) -> None:
+    shop.j.append("orders", Placed(), op_id="saved")
+    shop.back_up()
+    first = shop.j.run_effect("k", lambda: str(shop.rotate_log("first.log")))
+    shop.j.effect("other", run=shop.send)
+    shop.restore()
+    shop.j.confirm_restored(logs=[first])
+    Admin(shop.j).acknowledge_lost(**BY)
+
+    shop.j.confirm_restored(logs=[first, *shop.logs])
+
+    assert Admin(shop.j).status().missing_effects == 1
+    mail(shop)
+    assert shop.doubt() == LATE_REPEAT
+
+
+@pytest.mark.parametrize("backup", ["the same", "before the acknowledgement", "after it"])
+@pytest.mark.parametrize("was_repeated", [False, True])
+def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_repeated: bool) -> None:
+    lose_mail(shop)
+    shop.j.append("orders", Placed(), op_id="8")
+    if backup == "before the acknowledgement":
+        shop.back_up()
+    Admin(shop.j).acknowledge("k", **BY)
+    if backup == "after it":
+        shop.back_up()
+    if was_repeated:
+        mail(shop)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+    assert health(shop) == "clear"
+
+    mail(shop)
+
+    assert (shop.doubt(), shop.sent) == (LATE_REPEAT, ["mail"])
+
+
+@pytest.mark.parametrize("is_resent", [False, True])
+def test_effect_that_succeeded_after_its_acknowledgement_can_go_missing_again(shop: Shop, is_resent: bool) -> None:
+    lose_mail(shop)
+    Admin(shop.j).acknowledge("k", **BY)
+    shop.back_up()
+    mail(shop)
+    if is_resent:
+        deny(shop)
+        mail(shop)
+    else:
+        Admin(shop.j).resolve("k", Accepted("mail"), **BY)
+    shop.restore()
+    shop.j.confirm_restored(logs=shop.logs)
+
+    assert (health(shop), len(shop.sent)) == ("alarm", 1 + is_resent)
