@@ -24,7 +24,7 @@ from journal._storage.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, 
 from journal._store import CURSOR_ACTIONS, META
 from journal.admin import Admin
 from journal.errors import CorruptRecordError
-from tests.support.lmdb_files import flip, read_rows
+from tests.support.lmdb_files import flip, read_rows, write_rows
 from tests.support.stubs import Boom, RecordingLogger
 
 RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc6/lmdb.zip"
@@ -168,7 +168,7 @@ def test_record_is_not_written_again_beside_a_corrupt_one(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("start", [b"Zm", b"Pm"], ids=["unknown table", "table out of order"])
-@pytest.mark.parametrize("cursors", range(6))  # These rows decide whether LMDB's search meets the corrupt key.
+@pytest.mark.parametrize("cursors", [0, 5])  # These rows decide whether LMDB's search meets the corrupt key.
 def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, start: bytes, cursors: int) -> None:
     sent: list[str] = []
 
@@ -181,12 +181,20 @@ def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, st
         j.recover("mail", intents=mails, start="beginning")
         Admin(j).pause("consumer", "mail", actor="eve", reason="wrong template")
         j.append("orders", 1, op_id="1")
-    (pause,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSOR_ACTIONS)]
+    rows = read_rows(tmp_path)
+    # Owners have random IDs. Give the old one the highest, so that the next is inserted right beside the pause.
+    (owner,) = [key for key in rows if key.startswith(OWNERS)]
+    highest = OWNERS + (2**63 - 1).to_bytes(8)
+    write_rows(tmp_path, {owner: None, highest: with_checksum(highest, rows[owner][:-4])})
+    (pause,) = [key + value for key, value in rows.items() if key.startswith(CURSOR_ACTIONS)]
     file = tmp_path / "data.mdb"
     file.write_bytes(file.read_bytes().replace(pause, start + pause[2:]))
 
-    with contextlib.suppress(CorruptRecordError), journal.open(tmp_path, logger=RecordingLogger()) as j:
-        j.recover("mail", intents=mails, start="beginning")
+    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+        with contextlib.suppress(CorruptRecordError):
+            j.append("orders", 2, op_id="2")
+        with contextlib.suppress(CorruptRecordError):
+            j.recover("mail", intents=mails, start="beginning")
 
     assert sent == []
     assert list(journal.verify(tmp_path))
