@@ -20,13 +20,16 @@ import pytest
 import journal
 from journal.contrib import sql
 from tests.integration.docs.box_office import HOLD_SECONDS, BoxOffice, Stripe
+from tests.integration.docs.listings import extend
 from tests.integration.docs.pages import ROOT
+from tests.integration.docs.ticket_restore import CLOCK_IN_THE_PAST, Customers, Operator
 from tests.support import cli
 from tests.support.postgres import Cluster, free_port
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 EXAMPLE = ROOT / "docs/examples/tickets"
 CUSTOMERS = 400 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 60
+CUSTOMERS_AFTER_BACKUP = 150 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 15
 UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--port")
 DIE_AFTER_CHARGE = """
 import os, signal
@@ -216,6 +219,63 @@ def test_sales_match_stripe_after_kills(
         office.check_no_seat_is_sold_twice()
         office.check_no_late_checkout_wins()
         office.check_nothing_is_left_to_do()
+
+
+@pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
+    store: str,
+    stripe: Stripe,
+    start: Callable[..., Server],
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    url = request.getfixturevalue("new_cluster")().url if store == "postgres" else ""
+    location = url or "tickets.journal"
+    monkeypatch.setenv("DATABASE_URL", url)
+    requests_to_stripe: list[str] = []
+    stripe.on_event = lambda event, *_: requests_to_stripe.append(event)
+    journal.open(location).close()
+    edit("server.py", "state=seats", "state=seats, clock=clock")
+    extend("server.py", CLOCK_IN_THE_PAST)
+    customers = Customers(stripe)
+    with start("run.py") as server:
+        customers.serve_before_backup(server.client)
+        assert cli.run("store", "backup", location, "backup").exit_code == 0
+        customers.serve_after_backup(server.client, CUSTOMERS_AFTER_BACKUP)
+    assert requests_to_stripe
+    requests_to_stripe.clear()
+    lose_journal(url)
+    shutil.copy(EXAMPLE / "server.py", ".")
+    customers.lose_requests_of_buyers(2)
+
+    operator = Operator(location, server.log, customers.requests, stripe)
+    operator.restore()
+    run_module("rebuild")
+    with start(*UVICORN) as server:
+        operator.resubmit(server.client)
+        assert "Not repeated yet" in operator.confirm()
+        rounds = 1 + operator.resubmit_until_nothing_is_added(server.client)
+
+        assert operator.count_not_repeated() == {"command": 6, "event": 6}  # Each buyer held, checked out and paid.
+        customers.check_bookings(server.client)
+        unaccounted = operator.unaccounted_charges()
+        assert len(unaccounted) == 2
+        assert operator.list_missing() == unaccounted
+        assert not operator.is_all_clear()
+
+        operator.acknowledge_missing()
+        assert operator.is_all_clear()
+
+    assert requests_to_stripe == []
+    print(f"{len(customers.requests)} requests, {len(stripe.records('charge'))} charges, {rounds} rounds")
+
+
+def lose_journal(url: str) -> None:
+    if url:
+        with psycopg.connect(url) as db:
+            db.execute("DROP SCHEMA journal CASCADE")
+    else:
+        shutil.rmtree("tickets.journal")
 
 
 def create_role(url: str) -> None:

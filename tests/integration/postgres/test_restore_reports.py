@@ -62,7 +62,7 @@ def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[.
     with journal.open(reader, readonly=True) as j:
         client = TestClient(journal.ui.create_app(j, authorize=lambda _: "ann"), base_url="http://localhost")
         page = client.get("/restore").text
-        assert "Confirm last" in page
+        assert "until a round adds nothing" in page
         assert SECRET not in page + client.get("/").text
     sql(cluster.url, "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
     assert run("status", reader).exit_code == 1

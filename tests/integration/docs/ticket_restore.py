@@ -1,0 +1,221 @@
+"""The customers of the tickets example, and an operator who restores their bookings with the guide's checklist."""
+
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import httpx
+
+import journal
+from tests.integration.docs.box_office import Stripe
+from tests.integration.docs.pages import ROOT
+from tests.support import cli
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+CLOCK_IN_THE_PAST = """
+import pathlib, time
+
+def clock():
+    return time.time_ns() - int(pathlib.Path("hours_ago").read_text()) * 3600 * 10**9
+"""
+CUSTOMERS_PER_SEAT = 3
+SEAT_HISTORIES = (
+    ("refunded", "declined", "paid"),
+    ("expired", "declined", "paid"),
+    ("declined", "declined", "paid"),
+    ("declined", "expired", "paid"),
+    ("declined", "refunded", "paid"),
+)
+"""How the bookings of one seat end, one after another."""
+
+
+class Request(NamedTuple):
+    seat: str
+    booking: str
+    route: str = ""
+    body: dict[str, str] | None = None
+
+    @property
+    def booking_path(self) -> str:
+        return f"/seats/{self.seat}/bookings/{self.booking}"
+
+    def send(self, client: httpx.Client) -> bool:
+        """Return whether the service has accepted the request."""
+        response = client.put(self.booking_path + self.route, json=self.body)
+        assert response.status_code in (200, 202, 409), response.text
+        return response.is_success
+
+
+class Customers:
+    """Uses a server that has `CLOCK_IN_THE_PAST`. `requests` has the accepted requests by command key."""
+
+    def __init__(self, stripe: Stripe) -> None:
+        self.requests: dict[str, Request] = {}
+        self._stripe = stripe
+        self._outcomes: dict[str, str] = {}
+        self._hours_ago = 12
+        self._pass_an_hour()
+
+    def serve_before_backup(self, client: httpx.Client) -> None:
+        """Sell one seat, and leave two holds whose timers will be overdue in the restored journal."""
+        for name in ("early", "slow", "absent"):
+            self._send(client, "hold", Request(name, name))
+        self._complete(client, "early", "early", "paid")
+
+    def serve_after_backup(self, client: httpx.Client, count: int) -> None:
+        self._complete(client, "slow", "slow", "paid")
+        self._complete(client, "absent", "absent", "expired")
+        for turn in range(CUSTOMERS_PER_SEAT):
+            for number in range(count // CUSTOMERS_PER_SEAT):
+                seat = str(number)
+                booking = f"seat{seat}turn{turn}"
+                history = SEAT_HISTORIES[number % len(SEAT_HISTORIES)]
+                self._send(client, "hold", Request(seat, booking))
+                self._complete(client, seat, booking, history[turn])
+            self._pass_an_hour()
+        assert not Request("absent", "absent", "/checkout", {"customer": "cus_ann"}).send(client)
+        self.check_bookings(client)
+
+    def lose_requests_of_buyers(self, count: int) -> None:
+        """Forget the customers who bought the first seats, so that nobody can repeat their requests."""
+        for seat in range(count):
+            booking = f"seat{seat}turn{CUSTOMERS_PER_SEAT - 1}"
+            del self.requests[f"{booking}/hold"]
+            del self.requests[f"{booking}/checkout"]
+            del self._outcomes[booking]
+
+    def check_bookings(self, client: httpx.Client) -> None:
+        assert {booking: self._status(client, booking) for booking in self._outcomes} == self._outcomes
+
+    def _complete(self, client: httpx.Client, seat: str, booking: str, outcome: str) -> None:
+        self._outcomes[booking] = outcome
+        if outcome == "expired":
+            return
+        self._stripe.add_customer(booking, "declined" if outcome == "declined" else "good")
+        self._send(client, "checkout", Request(seat, booking, "/checkout", {"customer": f"cus_{booking}"}))
+        if outcome == "refunded":
+            wait_until(lambda: self._status(client, booking) == "paid")
+            self._send(client, "cancel", Request(seat, booking, "/refund"))
+        wait_until(lambda: self._status(client, booking) == outcome)
+
+    def _send(self, client: httpx.Client, command: str, request: Request) -> None:
+        assert request.send(client)
+        self.requests[f"{request.booking}/{command}"] = request
+
+    def _status(self, client: httpx.Client, booking: str) -> str:
+        response = client.get(self.requests[f"{booking}/hold"].booking_path)
+        return str(response.raise_for_status().json()["status"])
+
+    def _pass_an_hour(self) -> None:
+        self._hours_ago -= 1
+        draft = Path("hours_ago.new")  # The server must never read a half-written file.
+        draft.write_text(str(self._hours_ago))
+        draft.replace("hours_ago")
+
+
+class Operator:
+    """Runs the commands that the checklist prints, and checks after each step that `status` isn't green too early."""
+
+    def __init__(self, location: str, old_log: Path, requests: dict[str, Request], stripe: Stripe) -> None:
+        self._location = location
+        self._requests = requests
+        self._stripe = stripe
+        self._acknowledged: set[str] = set()
+        kept_log = old_log.rename("old.log")
+        values = {"BACKUP": "backup", "PATH": location, "old/*.log": str(kept_log)}
+        commands = [[values.get(word, word) for word in command] for command in read_checklist_commands()]
+        self._restore, self._dry_run, self._confirm, self._status, self._full_status, self._acknowledge = commands
+
+    def restore(self) -> None:
+        self._run(self._restore)
+
+    def confirm(self) -> str:
+        output = self._run(self._confirm)
+        self._wait_for_consumer()
+        return output
+
+    def resubmit(self, client: httpx.Client) -> None:
+        """Go through the list once. After a refusal, set the rest of that stream aside."""
+        set_aside: set[str] = set()
+        for loss in self._list_remaining():
+            if loss["lost"] == "timer event" and loss["stream"] not in set_aside:
+                subprocess.run([sys.executable, "fire_timer.py", loss["stream"], loss["op_id"]], check=True)
+            elif loss["lost"] == "command":
+                _, key = json.loads(loss["key"])
+                request = self._requests.get(key)
+                if request is None:  # The consumer ran this command, or its request is gone for good.
+                    continue
+                stream = f"seat-{request.seat}"
+                if stream not in set_aside and not request.send(client):
+                    set_aside.add(stream)
+        self._check_status()
+
+    def resubmit_until_nothing_is_added(self, client: httpx.Client) -> int:
+        """Return the number of rounds that added something."""
+        rounds = 0
+        while True:
+            before = self.count_not_repeated()
+            self.resubmit(client)
+            self._wait_for_consumer()
+            if self.count_not_repeated() == before:
+                return rounds
+            rounds += 1
+
+    def count_not_repeated(self) -> dict[str, int]:
+        *_, summary = cli.run_json(*self._dry_run)
+        return dict(summary["not_repeated"])
+
+    def list_missing(self) -> set[str]:
+        """Return the idempotency keys of the effects that are missing since the restore."""
+        (status,) = cli.run_json(*self._full_status)
+        return {effect["idempotency_key"] for effect in status["not_redone"]}
+
+    def acknowledge_missing(self) -> None:
+        self._acknowledged = self.list_missing()
+        self._run(self._acknowledge)
+
+    def is_all_clear(self) -> bool:
+        result = cli.run(*self._status)
+        assert result.exit_code in (0, 1), result.output
+        return result.exit_code == 0
+
+    def unaccounted_charges(self) -> set[str]:
+        """Return the idempotency keys of Stripe's charges that have neither got a seat nor been acknowledged."""
+        with journal.open(self._location, readonly=True) as j:
+            booked = {event.data["charge"] for event in j.read() if event.data["type"] == "paid"}
+        unbooked = [charge for charge in self._stripe.records("charge") if charge.paid and charge.id not in booked]
+        return {charge.metadata["key"] for charge in unbooked} - self._acknowledged
+
+    def _list_remaining(self) -> list[Any]:
+        *losses, _summary = cli.run_json(*self._dry_run)
+        assert not any(loss["lost"] == "lines" or loss.get("changed") for loss in losses)
+        return [loss for loss in losses if not loss["repeated"]]
+
+    def _wait_for_consumer(self) -> None:
+        with journal.open(self._location, readonly=True) as j:
+            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
+            # The consumer has appended the outcomes in the meantime, and has to pass those too.
+            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
+            j.wait_for_cursor("sales", j.head(), TIMEOUT_SECONDS)
+        self._check_status()
+
+    def _run(self, command: list[str]) -> str:
+        result = cli.run(*command)
+        assert result.exit_code == 0, result.output
+        self._check_status()
+        return result.output
+
+    def _check_status(self) -> None:
+        if self.is_all_clear():
+            assert not self.unaccounted_charges(), "status exits with 0, but a customer has paid and has no seat"
+
+
+def read_checklist_commands() -> list[list[str]]:
+    """Return the arguments of the commands in the checklist's code blocks, in order."""
+    page = (ROOT / "docs/operate/back-up.md").read_text(encoding="utf-8")
+    _, _, rest = page.partition("\n## Checklist\n")
+    checklist, _, _ = rest.partition("\n#")
+    return [shlex.split(line)[1:] for line in checklist.splitlines() if line.startswith("    journal ")]
