@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from journal._codec.payloads import decode_json
 from journal._codec.text import format_location
 from journal._core.effects.restore.changes import find_changed_events
-from journal._store import Store
+from journal._core.log.reading import Scan
+from journal._store import GAPS, Store, checked, scan_all
 from journal.cli import common
+from journal.values import Committed
 
 _COMMAND_NOTE: Final = " (its command has changed, which can't be allowed)"
 _REQUEST_ADVICE: Final = (
@@ -21,7 +24,7 @@ def show_changed_events(store: Store, as_json: bool) -> None:
     """Print the changed events that aren't allowed yet, with their data, and say how to allow the harmless ones."""
     count = 0
     can_allow = False
-    for event in find_changed_events(store):
+    for event in find_changed_events(store, _possible_repeats(store)):
         count += 1
         can_allow = can_allow or not event.has_changed_command
         record = event.record
@@ -50,3 +53,11 @@ def show_changed_events(store: Store, as_json: bool) -> None:
             f"    journal store confirm-restored {path} --ignore-changes event --through POSITION --reason harmless"
         )
     common.print_line(_REQUEST_ADVICE)
+
+
+def _possible_repeats(store: Store) -> Iterator[Committed]:
+    """Yield the events since the first restore. A later restore may have kept a changed event that still waits."""
+    head = store.head()
+    first_gap = min((gap.position for gap in checked(scan_all(store, GAPS))), default=head)
+    for page in Scan(store, None, first_gap, through=head).remaining(head):
+        yield from page
