@@ -6,6 +6,7 @@ import pytest
 
 import journal
 from tests.support.cli import run, run_json
+from tests.support.tenants import ExpiredError, Tenants
 
 
 def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
@@ -48,3 +49,19 @@ def test_show_names_the_stream_of_each_event(tmp_path: Path) -> None:
     assert 'stream "ann"' in first
     assert 'stream "bob"' in second
     assert "--stream ann --last 20" in run("show", tmp_path, "ann").output
+
+
+def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        tenants.errors["ann-order"] = ExpiredError()
+        tenants.append("ann-order", "ann-cancel")
+        tenants.recover()
+    resend = ["retry", tmp_path, "--consumer=hooks", "--stream=ann", "--resend", "--reason=fixed"]
+
+    stopped = run(*resend)
+    allowed = run(*resend, "--out-of-order")
+
+    assert (stopped.exit_code, stopped.stdout) == (1, "queued 0 of 1 event\n")
+    assert "--out-of-order" in stopped.stderr
+    assert (allowed.exit_code, allowed.stdout) == (0, "queued 1 of 1 event\n")

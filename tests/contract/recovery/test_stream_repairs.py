@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 import pytest
 from msgspec.structs import astuple
@@ -10,6 +11,7 @@ from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
 from journal._core.consumers.repairs import cursor_actions
 from journal.admin import StreamChange
 from journal.errors import InvalidCompactionError
+from tests.support.stubs import Stub
 from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants
 from tests.support.threads import BlockingStub, wait_until
 
@@ -31,8 +33,8 @@ def give_up(tenants: Tenants, *, force: bool = False, dry_run: bool = False) -> 
     return counts(tenants.admin.dismiss_stream("hooks", "ann", force=force, dry_run=dry_run, **BY))
 
 
-def resend(tenants: Tenants, *, force: bool = False, dry_run: bool = False) -> tuple[int, ...]:
-    return counts(tenants.admin.resend_stream("hooks", "ann", force=force, dry_run=dry_run, **BY))
+def resend(tenants: Tenants, **options: Any) -> tuple[int, ...]:
+    return counts(tenants.admin.resend_stream("hooks", "ann", **options, **BY))
 
 
 def before_commit(monkeypatch: pytest.MonkeyPatch, number: int, action: Callable[[], object]) -> None:
@@ -168,10 +170,59 @@ def test_skipped_dismissed_and_refused_events_are_resent_together(tenants: Tenan
         tenants.admin.dismiss_event("hooks", tenants.at["ann-4"], **BY)
         tenants.errors.clear()
 
-        assert resend(tenants) == (3, 0, 0)
+        assert resend(tenants, out_of_order=True) == (3, 0, 0)
 
         tenants.catch_up()
     assert tenants.sent == ["ann-3", "ann-5", "ann-1", "ann-2", "ann-4"]
+
+
+@pytest.mark.parametrize("concurrency", [1, 8])
+def test_failed_order_is_not_resent_after_its_cancellation(tenants: Tenants, concurrency: int) -> None:
+    tenants.errors["ann-order"] = ExpiredError()
+    tenants.append("ann-order", "bob-order")
+    with tenants.running(concurrency=concurrency):
+        tenants.catch_up()
+        tenants.errors.clear()
+        preview = tenants.admin.resend_stream("hooks", "ann", dry_run=True, **BY)
+        tenants.append("ann-cancel")
+        tenants.catch_up()
+
+        change = tenants.admin.resend_stream("hooks", "ann", through=preview.through, force=True, **BY)
+
+        tenants.catch_up()
+    assert tenants.sent_to("ann") == ["ann-cancel"]
+    assert (preview.events, preview.handled_later) == (1, 0)
+    assert (change.events, change.left, change.handled_later) == (0, 1, 1)
+
+
+@pytest.mark.usefixtures("small_pages")
+@pytest.mark.parametrize(
+    "outcomes, queued",
+    [
+        ([], 0),
+        (["deleted", NotPerformed("down")], 0),
+        (["deleted", ExpiredError()], 0),
+        ([TimeoutError()], 0),
+        ([NotPerformed("down")], 1),
+    ],
+    ids=["no-effects", "waits-halfway", "failed-halfway", "in-doubt", "not-begun"],
+)
+def test_order_is_resent_only_if_its_cancellation_has_not_begun(
+    tenants: Tenants, outcomes: list[object], queued: int
+) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        if event.op_id != "ann-cancel":
+            return tenants.intents(event)
+        return [
+            Intent(("cancel", number), Stub(outcome), idempotent="forever", permanent=ExpiredError)
+            for number, outcome in enumerate(outcomes)
+        ]
+
+    tenants.errors["ann-order"] = ExpiredError()
+    tenants.append("ann-order", "bob-1", "bob-2", "bob-3", "ann-cancel")
+    tenants.j.recover("hooks", intents=intents, start="beginning")
+
+    assert tenants.admin.resend_stream("hooks", "ann", **BY).events == queued
 
 
 def test_resends_that_fail_can_be_given_up_again(tenants: Tenants) -> None:

@@ -418,6 +418,33 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(pag
     assert (tenants.sent_to("ann"), tenants.sent_to("bob")) == (["ann-1", "ann-2"], ["bob-1", "bob-2"])
 
 
+@pytest.mark.needs("chromium")
+def test_cancelled_order_is_resent_only_if_the_operator_allows_it(page: Page, tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        tenants = Tenants(j)
+        tenants.errors["ann-order"] = ExpiredError()
+        tenants.append("ann-order")
+        tenants.recover()
+        tenants.errors.clear()
+        page.goto(f"{client.base_url}repair?name=hooks&stream=ann&action=resend-stream")
+        expect(page.get_by_label("Resend out of order")).to_have_count(0)
+
+        tenants.append("ann-cancel")
+        tenants.recover()
+        page.get_by_label("Reason").fill("ticket 47")
+        page.get_by_role("button", name="Resend the given-up events").click()
+        expect(page.locator(".form-error")).to_contain_text("Nothing was resent")
+        tenants.recover()
+        assert tenants.sent == ["ann-cancel"]
+
+        page.reload()
+        expect(page.locator("#preview")).to_contain_text("already handled 1 later event")
+        page.get_by_label("Resend out of order").check()
+        submit(page, "Resend the given-up events", "Queued 1 event")
+        tenants.recover()
+        assert tenants.sent == ["ann-cancel", "ann-order"]
+
+
 def test_forms_for_one_stream_leave_the_others_alone(tmp_path: Path) -> None:
     def post(path: str, stream: str | None, action: str, position: int, **form: str) -> int:
         form |= {"action": action, "position": str(position), "reason": "ticket"}
