@@ -21,6 +21,17 @@ from tests.support.tenants import DAY, EAGER, Tenants
 from tests.support.threads import BackgroundCall, wait_until
 
 HOSTILE = "--force '\" $(id) `id` \\\n\x1b[2J\u202e"
+HANGING_CHARGE = """
+import threading
+
+def charge():
+    started.set()
+    threading.Event().wait()
+
+started = threading.Event()
+threading.Thread(target=lambda: j.effect("charge", run=charge, run_timeout=30)).start()
+started.wait()
+"""
 SHIPPED = {"mail ann": "accepted", "ship ann": "accepted"}
 
 
@@ -272,6 +283,19 @@ def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_
 
     with journal.open(tmp_path) as j:
         assert status_of(j).reason == "resolved"
+
+
+def test_hung_direct_effect_is_resolved_after_its_process_is_stopped(receipts: Receipts, terminal: Terminal) -> None:
+    location = str(receipts.location)
+    with closing(Interpreter()) as service:
+        service.run(f"j = journal.open({location!r}, clock=lambda: 1_700_000_000 * 10**9)")
+        service.run(HANGING_CHARGE)
+        output = terminal.execute(["status", location], 1)
+        assert "Hung effects (1)" in output
+
+    terminal.paste(output, "resolve", "yes\nin the bank's records\nnull\n")
+
+    terminal.execute(["status", location], 0)
 
 
 def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:

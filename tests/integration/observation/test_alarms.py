@@ -15,7 +15,8 @@ from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.support.cli import run, run_json
 from tests.support.stubs import Stub
-from tests.support.threads import wait_until
+from tests.support.tenants import ExpiredError, Tenants
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "checked"}
 DAY = 86_400
@@ -193,6 +194,48 @@ def test_consumer_is_stuck_a_week_after_the_first_attempt(j: Journal, clock: Man
         clock.advance(1)
         assert needs_operator(j)
         assert "503" in str(Admin(j).status().cursors[0].error)
+
+
+@pytest.mark.parametrize("run_timeout, seconds", [(30, 90), (None, 3_600), (7_200, 7_260)])
+def test_direct_effect_is_hung_when_a_consumers_would_be(
+    j: Journal, clock: ManualClock, run_timeout: int | None, seconds: int
+) -> None:
+    charge = BlockingStub()
+    call = BackgroundCall(lambda: j.effect("charge", run=charge, run_timeout=run_timeout))
+    charge.wait_until_entered()
+    try:
+        clock.advance(seconds - 1)
+        assert not needs_operator(j)
+
+        clock.advance(1)
+        assert needs_operator(j)
+        assert [each.key for each in Admin(j).status().hung_effects] == ["charge"]
+        assert metric(j, "journal_effects_hung") == 1
+    finally:
+        charge.open()
+    call.result()
+    assert not needs_operator(j)
+
+
+@pytest.mark.parametrize("is_resend", [False, True])
+def test_consumers_hung_effect_is_reported_once(j: Journal, clock: ManualClock, is_resend: bool) -> None:
+    def hang() -> None:
+        clock.advance(DAY)
+        status = Admin(j).status()
+        alarms.append(len(status.hung_effects) + status.cursors[0].is_stuck)
+
+    alarms: list[int] = []
+    tenants = Tenants(j)
+    tenants.append("ann-1")
+    if is_resend:
+        tenants.errors["ann"] = ExpiredError()
+        tenants.recover()
+        Admin(j).resend_stream("hooks", "ann", **BY)
+    tenants.during["ann-1"] = hang
+
+    tenants.recover()
+
+    assert alarms == [1]
 
 
 def test_shop_with_one_decline_in_five_raises_no_alarm(j: Journal, clock: ManualClock) -> None:

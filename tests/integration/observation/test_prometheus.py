@@ -77,6 +77,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "timer_streams_failing": 0,
         "timer_streams_held": 0,
         "oldest_call_age_seconds": 0,
+        "effects_hung": 0,
     }
 
 

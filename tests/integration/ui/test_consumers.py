@@ -475,6 +475,20 @@ def test_forms_for_one_stream_leave_the_others_alone(tmp_path: Path) -> None:
     assert sorted(tenants.sent) == ["ann-1", "bob-1", "cyd-1"]
 
 
+def test_overview_shows_a_hung_effect_that_has_no_consumer(tmp_path: Path) -> None:
+    def hang() -> None:
+        clock.advance(DAY)
+        pages.append(client.get("").text)
+
+    clock = ManualClock()
+    pages: list[str] = []
+    with journal.open(tmp_path, clock=clock) as j, mounted(j) as client:
+        j.effect("charge", run=hang)
+        pages.append(client.get("").text)
+
+    assert ["is hung." in text for text in pages] == [True, False]
+
+
 def test_forecast_names_a_failed_retry_only_for_its_own_stream(tmp_path: Path) -> None:
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
