@@ -1,6 +1,7 @@
 """An operator unblocks consumers with only the commands that `journal status` prints."""
 
 import os
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,6 +14,7 @@ from prometheus_client import CollectorRegistry
 import journal
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
+from journal.testing import ManualClock
 from tests.support.cli import printed_command, run, run_json
 from tests.support.interpreter import Interpreter
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
@@ -296,6 +298,20 @@ def test_hung_direct_effect_is_resolved_after_its_process_is_stopped(receipts: R
     terminal.paste(output, "resolve", "yes\nin the bank's records\nnull\n")
 
     terminal.execute(["status", location], 0)
+
+
+def test_event_whose_intents_has_raised_for_a_week_is_skipped(tmp_path: Path, terminal: Terminal) -> None:
+    retry = journal.Retry(attempts=10**6, initial=365 * DAY, maximum=365 * DAY)
+    with journal.open(tmp_path, clock=ManualClock(time.time_ns() - 8 * DAY * 10**9)) as j:
+        tenants = Tenants(j)
+        tenants.deleted.add("ann")
+        tenants.append("ann-1")
+        with tenants.running(concurrency=1, retry=retry):
+            wait_until(lambda: tenants.status().error)
+
+            terminal.paste(terminal.execute(["status", j.path], 1), "skip")
+
+            terminal.execute(["status", j.path], 0)
 
 
 def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:

@@ -196,6 +196,46 @@ def test_consumer_is_stuck_a_week_after_the_first_attempt(j: Journal, clock: Man
         assert "503" in str(Admin(j).status().cursors[0].error)
 
 
+@pytest.mark.parametrize("older", ["event", "cursor"])
+def test_single_worker_is_stuck_once_intents_has_raised_for_a_week(j: Journal, clock: ManualClock, older: str) -> None:
+    if older == "cursor":
+        j.recover("shop", intents=charges)
+        clock.advance(30 * DAY)
+    j.append("shop", "unknown", op_id="1")
+    if older == "event":
+        clock.advance(30 * DAY)
+    failures: list[Committed] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        failures.append(event)
+        return charges(event)
+
+    with j.consumer("shop", intents=intents, start="beginning", retry=PATIENT):
+        wait_until(lambda: any(each.error for each in Admin(j).consumers()))
+    clock.advance(7 * DAY - 1)
+    failures.clear()
+    with j.consumer("shop", intents=intents, retry=PATIENT):  # A deployment doesn't restart the week.
+        wait_until(lambda: failures and Admin(j).consumers()[0].error)
+        assert not needs_operator(j)
+
+        clock.advance(1)
+        assert needs_operator(j)
+        assert metric(j, "journal_consumer_stuck", cursor="shop", reason="error") == 1
+
+
+def test_consumer_is_stuck_once_a_key_has_conflicted_for_a_week(j: Journal, clock: ManualClock) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent("charge", Stub(None), request=event.data, idempotent=False)]
+
+    j.append_all("shop", [("1", 10), ("2", 20)])
+    with j.consumer("shop", intents=intents, start="beginning", retry=PATIENT):
+        wait_until(lambda: any(each.error for each in Admin(j).consumers()))
+        assert not needs_operator(j)
+
+        clock.advance(7 * DAY)
+        assert metric(j, "journal_consumer_stuck", cursor="shop", reason="conflict") == 1
+
+
 @pytest.mark.parametrize("run_timeout, seconds", [(30, 90), (None, 3_600), (7_200, 7_260)])
 def test_direct_effect_is_hung_when_a_consumers_would_be(
     j: Journal, clock: ManualClock, run_timeout: int | None, seconds: int
