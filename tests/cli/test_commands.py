@@ -418,7 +418,24 @@ def test_log_prints_every_record_as_json(path: Path) -> None:
     assert {entry["kind"] for entry in entries} == {"operation", "durability/effect", "durability/step"}
 
 
-@pytest.mark.parametrize("options", [("--reason", "x", "--not-performed"), ("--not-performed", "x", "--reason")])
+@pytest.mark.parametrize(
+    "options",
+    ["--not-performed --reason absent", "--not-performed --reason=absent", "--reason absent --not-performed"],
+)
+def test_not_performed_needs_no_text_besides_the_reason(path: Path, options: str) -> None:
+    resolve = ["resolve", path, "charge", *options.split()]
+    before = run_json("show", path, "charge")
+    assert run(*resolve, "--dry-run").exit_code == 0
+    assert run(*resolve, "--dryrun").exit_code == 2
+    assert run_json("show", path, "charge") == before
+
+    [record] = run_json(*resolve)
+
+    assert record["phase"] == "failed"
+    assert "absent" in record["error"]
+
+
+@pytest.mark.parametrize("options", [("--reason", "x", "--accepted"), ("--not-performed", "--reason")])
 def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, options: tuple[str, ...]) -> None:
     found = run("resolve", path, "--all", "--prefix", "mail", *options, "--dry-run")
 
