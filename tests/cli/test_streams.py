@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from tests.support.cli import run, run_json
+from tests.support.cli import printed_command, run, run_json
 from tests.support.tenants import ExpiredError, Tenants
 
 
@@ -48,7 +48,6 @@ def test_show_names_the_stream_of_each_event(tmp_path: Path) -> None:
     first, second = run("show", tmp_path, "t1").output.splitlines()
     assert 'stream "ann"' in first
     assert 'stream "bob"' in second
-    assert "--stream ann --last 20" in run("show", tmp_path, "ann").output
 
 
 def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
@@ -65,3 +64,18 @@ def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
     assert (stopped.exit_code, stopped.stdout) == (1, "queued 0 of 1 event\n")
     assert "--out-of-order" in stopped.stderr
     assert (allowed.exit_code, allowed.stdout) == (0, "queued 1 of 1 event\n")
+
+
+def test_show_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.append_all("ann", [(f"order-{number}", number) for number in range(25)])
+        j.compact("bob", j.append("bob", 0, op_id="compacted").position)
+
+    shown = run("show", tmp_path, "ann")
+
+    assert shown.exit_code == 0
+    assert "order-24" in shown.stdout
+    assert len(run_json(*printed_command(shown.stdout, "log"))) == 25
+    assert [each["data"] for each in run_json("show", tmp_path, "ann")[0]["events"]] == list(range(5, 25))
+    assert run_json("show", tmp_path, "bob") == [{"events": []}]
+    assert run("show", tmp_path, "eve").exit_code == 1
