@@ -13,6 +13,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Journal, NotPerformed, Retry, Uncertain
+from journal.admin import Admin
 from journal.contrib import http
 from journal.testing import ManualClock
 from tests.support.async_adapter import AsyncFacade
@@ -88,16 +89,17 @@ def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
         ([502, 404, 200], "accepted"),
         (["stay silent", 401, 200], "accepted"),
         ([502, 429, 403, 200], "accepted"),
-        ([502, 400], "declined"),
+        ([502, 400, 200], "accepted"),
         ([502, 402], "declined"),
-        ([502, 404, 422], "declined"),
+        ([502, 404, 422, 200], "accepted"),
+        ([400], "declined"),
         ([407, 200], "accepted"),
         ([403], "declined"),
         ([404], "declined"),
         ([429, 404], "declined"),
     ],
 )
-def test_only_a_refusal_of_the_content_is_final_after_an_unknown_outcome(
+def test_only_a_declined_payment_is_final_after_an_unknown_outcome(
     j: Journal, server: Server, charge: Charge, script: list[int | str], result: str
 ) -> None:
     server.script += script
@@ -180,6 +182,26 @@ def test_refusal_before_a_resolution_no_longer_stops_recovery(
     assert checkout(j, charge) == "uncertain"
 
 
+def test_paid_order_waits_for_an_operator_if_its_retry_is_rejected(
+    new_journal_location: Callable[[], str], clock: ManualClock, server: Server, charge: Charge
+) -> None:
+    server.script = ["close in the status", 400]
+    with journal.open(new_journal_location(), clock=clock) as j:
+        j.append("orders", 1, op_id="a")
+        recover = partial(j.recover, "orders", intents=partial(charge_and_ship, charge), start="beginning")
+        assert recover().stopped
+        assert recover().stopped
+
+        clock.advance(DAY)
+        assert recover().stopped
+        assert Admin(j).status().needs_operator
+
+        resolve(j, Accepted("paid"))
+        assert recover().stopped is None
+        assert j.result("ship") == "shipped"
+    assert len(server.keys) == 2
+
+
 def test_refused_direct_call_raises_until_it_is_resolved(
     j: Journal, clock: ManualClock, server: Server, charge: Charge
 ) -> None:
@@ -212,7 +234,7 @@ def test_refusal_after_a_crash_is_retried(tmp_path: Path, server: Server, charge
         assert j.recover(intents=partial(charge_and_ship, charge)).ran == 2
 
 
-@pytest.mark.parametrize("lost, refusal", [([200], 404), ([200], 400), ([502, 404], 404)])
+@pytest.mark.parametrize("lost, refusal", [([200], 404), ([200], 402), ([502, 404], 404)])
 def test_refusal_after_a_lost_attempt_is_retried(
     tmp_path: Path,
     new_journal_location: Callable[[], str],
@@ -288,7 +310,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
         shop.lose(lambda: shop.j.effect("mail", run=shop.send))
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.append("new", Placed(), op_id="1")
-        server.script = [502, 404, 400]
+        server.script = [502, 404, 402]
         intent = Intent("charge", charge, idempotent="forever", permanent=http.Rejected)
 
         for reason in ("run-failed", "refused", "permanent"):

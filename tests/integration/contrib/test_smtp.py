@@ -480,3 +480,18 @@ def test_declared_error_instead_of_the_final_reply_is_an_unknown_outcome(j: Jour
     server.faults = {FINAL: "disconnect"}
     with pytest.raises(EffectUnresolvedError):
         j.effect("mail", run=mail, not_performed=OSError)
+
+
+@pytest.mark.parametrize("step", [STEPS["RCPT"], FINAL])
+def test_rejected_retry_of_a_delivered_mail_is_not_permanent(j: Journal, server: Server, step: str) -> None:
+    j.append("orders", 1, op_id="a")
+    send = partial(smtp.send, server.connect, new_message())
+    receipt = Intent("mail", send, idempotent="forever", permanent=REFUSALS)
+    server.faults[FINAL] = "disconnect"
+    j.recover(intents=lambda _: [receipt])
+
+    server.faults[step] = "552 mailbox full"
+    settled = j.recover(intents=lambda _: [receipt])
+
+    assert settled.stopped
+    assert (settled.failed_permanently, len(server.envelopes)) == (0, 1)
