@@ -180,7 +180,7 @@ class Outage:
 
 
 def report_success_late(j: Journal, key: Any, proof: bytes) -> None:
-    """Store what the owner of an effect's first attempt sends after a network partition, which needs PostgreSQL."""
+    """Store what the owner of an effect's first attempt sends after a network partition."""
     state = read_effect(j._store, encode_key(key))
     assert state is not None
     intent = read_events(j._store, state)[-1].record

@@ -50,11 +50,6 @@ def phases(j: Journal, key: Key) -> list[str]:
     return [event.phase for event in j.history(key)]
 
 
-def late_phases(j: Journal) -> list[str]:
-    """Return the phases that an overtaken outcome adds to a history. Only PostgreSQL records it."""
-    return ["late"] if j.path.startswith("postgresql://") else []
-
-
 def nested(depth: int) -> Any:
     """Return lists nested `depth` levels deep."""
     value: Any = []

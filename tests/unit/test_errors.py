@@ -37,7 +37,7 @@ MESSAGES = [
     (errors.EffectUnresolvedError("k", "owner-silent"), "run_timeout="),
     (errors.EffectUnresolvedError("k", "uncertain"), "then resolve it"),
     (errors.EffectFailedError("k", "why", RECORD), "retry_failed=True"),
-    (errors.EffectFailedError("k", "why", has_happened=True), "the next call will repeat it"),
+    (errors.EffectFailedError("k", "why", has_happened=True), "with Accepted to record its result"),
     (errors.EffectConflictError("k", "why", RECORD), "effect 'k': why"),
     (errors.EffectPrunedError("k", 4), "pruned (position 4)"),
     (errors.EffectInFlightError("k", 7, RECORD), "in process 7"),

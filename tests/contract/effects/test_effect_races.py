@@ -93,7 +93,6 @@ def test_release_is_sent_to_a_remote_store_after_an_outage(j: Any) -> None:
 
 
 def test_success_is_recorded_if_a_failover_lost_the_intent_of_a_retry(j: Any) -> None:
-    j._store.is_remote = True
     leave_failed(j, "k")
     standby = {name: getattr(j._store, name).copy() for name in ("_log", "_rows", "_sorted_keys")}
 

@@ -18,7 +18,7 @@ import pytest
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, Uncertain
 from journal.errors import EffectInFlightError, JournalBusyError
-from tests.support.journals import late_phases, leave_open, phases
+from tests.support.journals import leave_open, phases
 from tests.support.peer import Peer
 from tests.support.platforms import needs_fork, needs_signals
 from tests.support.provider import FileProvider
@@ -337,7 +337,7 @@ def test_late_outcome_does_not_affect_newer_attempt(
     newer = start_owner(start_peer)
     blocker.open()
     old.wait_until_blocked()
-    reported = [] if isinstance(late, ValueError) else late_phases(j)  # Another exception is not an outcome.
+    reported = [] if isinstance(late, ValueError) else ["late"]  # Another exception is not an outcome.
     j.wait(record.position + 2 + len(reported))
     in_between = phases(j, "k")
     newer.send("return")

@@ -105,11 +105,9 @@ def test_effect_that_may_have_happened_or_may_still_happen_is_unresolved(j: Jour
     assert (caught.value.reason, caught.value.record) == ("no-result", j.record("k"))
 
 
-@pytest.mark.slow
-@pytest.mark.postgres
-def test_refusal_is_in_doubt_after_a_late_success(postgres_url: str, clock: Clock) -> None:
+def test_refusal_is_in_doubt_after_a_late_success(open_journal: Open, clock: Clock) -> None:
     slow = BlockingStub({"id": "vm-7"})
-    with journal.open(postgres_url, clock=clock, run_timeout=10) as j:
+    with contextlib.closing(open_journal(run_timeout=10)) as j:
         first = BackgroundCall(lambda: j.run_effect("k", slow))
         slow.wait_until_entered()
         j.resolve("k", Uncertain(), expected_position=j.head(), reason="it hangs")

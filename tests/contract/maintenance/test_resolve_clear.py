@@ -8,7 +8,7 @@ import pytest
 
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
 from journal.errors import EffectConflictError, EffectInFlightError
-from tests.support.journals import accept, late_phases, leave_failed, leave_open, leave_uncertain, phases
+from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import START, Clock, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -155,7 +155,7 @@ def test_resolve_during_run_takes_precedence(j: Journal, outcome: Any) -> None:
 
     assert owner.result() == outcome
     assert j.effect("k", run=unused(), reconcile=unused()) == outcome
-    assert phases(j, "k") == ["intent", "accepted" if isinstance(outcome, Accepted) else "uncertain", *late_phases(j)]
+    assert phases(j, "k") == ["intent", "accepted" if isinstance(outcome, Accepted) else "uncertain", "late"]
 
 
 def test_run_exception_does_not_overwrite_resolution(j: Journal) -> None:
@@ -249,7 +249,7 @@ def test_success_after_resolve_as_not_performed_raises_and_logs(
     ((_, fields),) = [(event, fields) for event, fields in warned if event == "effect_overtaken"]
     assert (fields["key"], fields["position"], fields["attempt"], fields["outcome"]) == ("k", at, 1, "accepted")
     assert "secret-proof" not in str(warned)
-    assert phases(j, "k") == ["intent", "uncertain", "failed", *late_phases(j)]
+    assert phases(j, "k") == ["intent", "uncertain", "failed", "late"]
 
 
 def ignore(event: str, **fields: Any) -> None:

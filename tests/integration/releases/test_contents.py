@@ -16,7 +16,7 @@ from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, ar
 
 TABLES = DATA_TABLES | INDEX_TABLES
 POSTGRES_TABLES = {"outbox", "held", "refused", "submissions", "late_outcomes", "pending_outcomes"}
-"""Only PostgreSQL has `enqueue`, and records the outcome of an attempt that another has overtaken."""
+"""Only PostgreSQL has `enqueue`. In 1.0.0rc6, it was also the only store that recorded late outcomes."""
 UNRELEASED_TABLES = {"handled_failures", "timer_lists", "timer_queues"}
 """These are new in 1.0.0rc7, whose fixtures are written when it is released."""
 
