@@ -100,10 +100,14 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
     journal.open(cluster.url).close()
     url = f"{add_role(cluster, 'writer')}&sslmode=disable&failover=lossless&sslpassword={SECRET}"
     mail = journal.Intent("mail", run=lambda: 1 / 0, idempotent=False)
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [mail] if event.op_id == "0" else []
+
     with journal.open(url) as j:
-        j.append("ann", 1, op_id="1")
+        j.append_all("ann", [(str(number), 1) for number in range(20)])  # `show` then suggests `journal log`.
         for _ in range(2):  # The second call makes the effect uncertain.
-            j.recover("export", intents=lambda _: [mail])
+            j.recover("export", intents=intents)
     monkeypatch.setenv(variable, url if variable == "JOURNAL_URL" else SECRET)
     shown = '"$JOURNAL_URL"' if variable == "JOURNAL_URL" else "user=writer&sslmode=disable&failover=lossless&fsync="
 
@@ -115,4 +119,4 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
     run_in_shell(skip)
 
     with journal.open(url) as j:
-        assert j.recover("export", intents=lambda _: [mail]).stopped is None
+        assert j.recover("export", intents=intents).stopped is None
