@@ -1,12 +1,14 @@
 """The scheduler of a consumer with several workers, without a journal or a clock."""
 
 import math
+from collections import Counter, defaultdict
 from collections.abc import Hashable
 
 import pytest
 from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from recovery.retry import Retry
 from recovery.scheduling.retry_queue import Backoff
 from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler, Turn
 
@@ -204,14 +206,96 @@ def test_next_probe_follows_one_without_a_call_at_once_and_a_hanging_one_after_a
     assert consumer.start() == [4]
 
 
-def test_retries_leave_half_of_the_workers_and_go_by_their_failures() -> None:
+def test_retries_leave_half_of_the_workers_and_alternate_between_fewest_failures_and_longest_wait() -> None:
     consumer = Consumer(6)
     consumer.restart_behind(5, 20, 9, 3, 1)
 
-    assert consumer.start() == [1, 5, 4]  # The first is the oldest.
+    assert consumer.start() == [1, 5, 2]  # The first is the oldest.
     assert consumer.scheduler.next_due() == math.inf
-    consumer.settle(4, 5)
-    assert consumer.start() == [2, 3]  # These have so many failures that they take turns.
+    consumer.settle(2, 5)
+    assert consumer.start() == [4, 3]
+
+
+def test_retries_for_which_an_operator_waits_go_before_all_others() -> None:
+    consumer = Consumer(6)
+    consumer.restart_behind(1, 1, 0, 0, 0)
+
+    assert consumer.start() == [3, 4, 5]
+
+
+def test_charge_is_retried_on_time_while_mails_keep_failing_and_texts_work() -> None:
+    consumer = Consumer(16)
+    failures_left: dict[int, float] = {}
+    attempts: defaultdict[int, list[int]] = defaultdict(list)
+    charge = 0
+
+    for second in range(120):
+        consumer.now = second
+        if second % 2 == 0:
+            mail, text = consumer.add(None), consumer.add(None)
+            failures_left |= {mail: math.inf, text: 0}
+        if second == 40:
+            charge = consumer.add(None)
+            failures_left[charge] = 4
+        while started := consumer.start():
+            for position in started:
+                attempts[position].append(second)
+                if failures_left[position]:
+                    failures_left[position] -= 1
+                    consumer.fail(position, delay=Retry(maximum=60).delay(len(attempts[position])))
+                else:
+                    consumer.settle(position)
+
+    assert attempts[charge] == pytest.approx([40, 41, 43, 47, 55], abs=2)  # A retry may meet a pause.
+
+
+def test_retries_of_many_dead_groups_stay_limited_while_new_events_succeed() -> None:
+    consumer = Consumer(4)
+    consumer.restart_behind(*[8] * 200)
+    retries: Counter[int] = Counter()
+
+    for step in range(250):
+        consumer.now = second = step // 50
+        healthy = consumer.add(None)
+        dead = set(consumer.start()) - {healthy}
+        consumer.settle(healthy)
+        consumer.fail(*dead)
+        retries[second] += len(dead)
+
+    assert all(4 <= retries[second] <= 6 for second in range(5))
+
+
+def test_total_outage_stops_at_the_in_doubt_limit_and_keeps_its_retries_slow() -> None:
+    consumer = Consumer(16)
+    attempts: Counter[int] = Counter()
+
+    for second in range(900):
+        consumer.now = second
+        consumer.add(None)
+        while started := consumer.start():
+            attempts[second] += len(started)
+            consumer.fail(*started, delay=1, is_in_doubt=True)
+
+    assert consumer.scheduler.summary().failed == 32
+    assert attempts[899] == 2  # One retry keeps the pace, and the oldest failure is exempt.
+
+
+def test_resend_gets_one_of_four_probes_despite_a_backlog_and_new_failures() -> None:
+    consumer = after_an_outage(*range(100))
+    resend = consumer.scheduler.last_added + 1
+    consumer.scheduler.pass_over(resend)
+    consumer.scheduler.add_deferred(resend, "eve")
+    consumer.scheduler.expedite(resend)
+
+    arrivals, probes = [], []
+    for _ in range(4):
+        arrivals.append(consumer.add(None))
+        probes += consumer.start()
+        consumer.fail(probes[-1])
+        consumer.sleep()
+
+    assert probes == [*arrivals[:3], resend]
+    assert consumer.start() == [arrivals[3]]
 
 
 def test_running_retry_counts_once_towards_the_in_doubt_limit() -> None:
@@ -456,8 +540,10 @@ def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() ->
 class AnyHistory(RuleBasedStateMachine):
     """Adds, starts and ends events in any order, and compares the scheduler with a plain list of unsettled events."""
 
-    @initialize(concurrency=st.integers(2, 4))
-    def create(self, concurrency: int) -> None:
+    @initialize(concurrency=st.integers(2, 4), outage=st.sampled_from([("fail", "settle"), ("fail",), ("doubt",)]))
+    def create(self, concurrency: int, outage: tuple[str, ...]) -> None:
+        self.outage = outage  # how the events end that arrive in each minute of the final outage
+        self.ends_unordered_at_once = False
         self.concurrency = concurrency
         self.consumer = Consumer(concurrency)
         self.scheduler = self.consumer.scheduler
@@ -482,6 +568,7 @@ class AnyHistory(RuleBasedStateMachine):
         settled = sorted(self.keys.keys() - self.unsettled)
         position = settled[choice % len(settled)]
         self.scheduler.add_deferred(position, self.keys[position])
+        self.scheduler.expedite(position)
         self.unsettled.add(position)
 
     @rule(choice=st.integers(0, 100))
@@ -534,6 +621,8 @@ class AnyHistory(RuleBasedStateMachine):
             elif key is not UNORDERED:
                 holds_up_doubt = key is not None and key in [self.keys[each] for each in self.doubts]
                 assert holds_up_doubt or len(self.doubts | consumer.running.keys()) <= 2 * self.concurrency
+            if key is UNORDERED and self.ends_unordered_at_once:
+                self.end(position, "reuse")
 
     def end(self, position: int, how: str) -> None:
         consumer, is_unordered = self.consumer, self.keys[position] is UNORDERED
@@ -564,18 +653,54 @@ class AnyHistory(RuleBasedStateMachine):
         assert {each for each in self.unsettled if each <= scheduler.read_through} <= self.rows <= self.unsettled
 
     def teardown(self) -> None:
-        """Check that every event starts in the end, if the failures stop and the consumer sleeps as it is told to."""
         if hasattr(self, "consumer"):  # An example may end before `create`.
-            for _ in range(10_000):
-                self.start()
-                if self.consumer.running:
-                    self.end(min(self.consumer.running), "reuse")
-                elif self.unsettled:
-                    assert self.scheduler.next_due() < math.inf
-                    self.consumer.now = max(self.consumer.now, self.scheduler.next_due())
-                else:
-                    return
-            pytest.fail("an event never started")
+            self.check_outage_starves_nothing()
+            self.check_all_settle()
+
+    def check_outage_starves_nothing(self) -> None:
+        """Check that each retry starts while new events keep arriving and failing.
+
+        So does every other head, unless the in-doubt limit may stop it. `take_turns` checks that limit.
+        """
+        # These don't call a provider. If one were always running, it would rightly block all later events.
+        self.ends_unordered_at_once = True
+        for position in self.scheduler.failed_after(0):  # A short history rarely reaches this many failures.
+            self.scheduler.set_backoff(position, Backoff(self.consumer.now, 5, position in self.doubts))
+        may_reach_limit = "doubt" in self.outage or len(self.doubts) >= self.concurrency
+        waiting = {each for each in self.heads() if self.scheduler.backoff(each) or not may_reach_limit}
+        endings: dict[int, str] = {}
+        for _ in range(20 * (len(self.unsettled) + 1)):
+            for position in list(self.consumer.running):
+                is_unordered = self.keys[position] is UNORDERED
+                self.end(position, "reuse" if is_unordered else endings.get(position, "fail"))
+            if not waiting:
+                return
+            self.consumer.now += 60
+            for how in self.outage:
+                endings[self.scheduler.last_added + 1] = how
+                self.add([None])
+            waiting -= self.consumer.running.keys()
+        pytest.fail(f"events {waiting} were starved")
+
+    def heads(self) -> list[int]:
+        """Return the first unsettled event of each group, apart from `UNORDERED`."""
+        first: dict[Hashable, int] = {}
+        for position in sorted(self.unsettled):
+            first.setdefault(self.keys[position] or position, position)
+        return [position for key, position in first.items() if key is not UNORDERED]
+
+    def check_all_settle(self) -> None:
+        """Check that every event starts in the end, if the failures stop and the consumer sleeps as it is told to."""
+        for _ in range(10_000):
+            self.start()
+            if self.consumer.running:
+                self.end(min(self.consumer.running), "reuse")
+            elif self.unsettled:
+                assert self.scheduler.next_due() < math.inf
+                self.consumer.now = max(self.consumer.now, self.scheduler.next_due())
+            else:
+                return
+        pytest.fail("an event never started")
 
 
 TestAnyHistory = AnyHistory.TestCase
