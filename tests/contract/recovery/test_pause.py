@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, NotPerformed
+from journal._core.consumers.loop import Consumer
 from tests.contract.recovery.payroll import BY, QUICK, Payroll
 from tests.support.postgres import connect
+from tests.support.races import Races
 from tests.support.stubs import Clock, RecordingLogger
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -114,6 +116,22 @@ def test_paused_recover_does_not_call_an_enqueued_event_settled(facade: Any, pos
             payroll.admin.journal.enqueue(connection, "ann", {}, op_id="ann 1")
 
         assert payroll.recover().stopped
+
+
+@pytest.mark.parametrize("has_saved_cursor", [False, True])
+def test_new_consumer_can_be_paused_as_soon_as_its_block_has_started(
+    payroll: Payroll, races: Races, has_saved_cursor: bool
+) -> None:
+    if has_saved_cursor:
+        payroll.j.save_cursor("wages", 0)
+    races.before(Consumer, "_lead", lambda: pause(payroll))  # This is the first step after the block was let in.
+
+    with payroll.consumer():
+        wait_until(lambda: payroll.admin.status().pauses)
+        payroll.add("ann 1")
+        give_it_time(payroll)
+
+    assert payroll.calls == []
 
 
 def test_status_shows_the_pause_and_raises_the_alarm_after_a_week(payroll: Payroll, clock: Clock) -> None:
