@@ -118,6 +118,24 @@ def test_paused_recover_does_not_call_an_enqueued_event_settled(facade: Any, pos
         assert payroll.recover().stopped
 
 
+@WORKERS
+@pytest.mark.postgres
+@pytest.mark.slow
+def test_paused_consumer_drains_the_outbox(facade: Any, postgres_url: str, concurrency: int) -> None:
+    with facade.open(postgres_url) as j, connect(postgres_url) as connection:
+        payroll = Payroll(j, RecordingLogger())
+        payroll.recover()
+        pause(payroll)
+
+        with payroll.consumer(concurrency=concurrency):
+            for wage in ("ann 1", "ann 2"):
+                with connection.transaction():
+                    payroll.admin.journal.enqueue(connection, "ann", {}, op_id=wage)
+                wait_until(lambda: not j.outbox())
+
+        assert ([event.op_id for event in j.read("ann")], payroll.calls) == (["ann 1", "ann 2"], [])
+
+
 @pytest.mark.parametrize("has_saved_cursor", [False, True])
 def test_new_consumer_can_be_paused_as_soon_as_its_block_has_started(
     payroll: Payroll, races: Races, has_saved_cursor: bool
