@@ -13,6 +13,6 @@ RESTORE_STEPS: Final = (
     "Pause any consumer that should still be paused.",
     "Confirm the restore with the old logs.",
     "Let the consumers catch up, and repeat the remaining requests. Keep doing that until a round adds nothing.",
-    "Admit new requests.",
     "Deal with each effect that is still missing since the restore, and acknowledge it.",
+    "Admit new requests.",
 )

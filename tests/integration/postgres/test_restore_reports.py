@@ -57,7 +57,7 @@ def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[.
     for url in (reader, cluster.url):
         status = run("status", url)
         assert status.exit_code == 1
-        assert re.search("losses.*rebuild.*start.*repeat.*, and confirm", " ".join(status.stdout.split()))
+        assert re.search("List.*rebuild.*Start.*Repeat.*Confirm.*round.*Admit", " ".join(status.stdout.split()))
         assert losses(url, log) == ["erasure", "event"]
     with journal.open(reader, readonly=True) as j:
         client = TestClient(journal.ui.create_app(j, authorize=lambda _: "ann"), base_url="http://localhost")
