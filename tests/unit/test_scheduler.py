@@ -686,7 +686,8 @@ class AnyHistory(RuleBasedStateMachine):
         """Return the first unsettled event of each group, apart from `UNORDERED`."""
         first: dict[Hashable, int] = {}
         for position in sorted(self.unsettled):
-            first.setdefault(self.keys[position] or position, position)
+            key = self.keys[position]
+            first.setdefault(position if key is None else key, position)
         return [position for key, position in first.items() if key is not UNORDERED]
 
     def check_all_settle(self) -> None:
