@@ -176,6 +176,90 @@ def test_dry_run_lists_a_lost_correction_of_a_result(live: Journal) -> None:
     assert losses("key") == [("answer", "create")]
 
 
+def attempt_payout(j: Journal, error: Exception | None = None) -> None:
+    def transfer() -> None:
+        if error:
+            raise error
+
+    intent = journal.Intent("payout", transfer, idempotent=False, permanent=PermissionError)
+    j.append("payouts", 1, op_id="1")
+    j.recover("payouts", intents=lambda _: [intent], start="beginning")
+
+
+def deny_payout(j: Journal, *, resend: bool = False) -> None:
+    Admin(j).resolve("payout", journal.NotPerformed("checked"), resend=resend, **SIGNED)
+
+
+def lost_answers() -> list[str]:
+    lines = run_json(*CONFIRM, "--logs", LOG, "--dry-run")
+    return [line["outcome"] for line in lines if line.get("lost") == "answer"]
+
+
+def test_answer_whose_retry_has_paid_is_not_listed(live: Journal) -> None:
+    live.backup("copy")
+    attempt_payout(live, TimeoutError())
+    deny_payout(live)
+    attempt_payout(live)
+
+    assert lost_answers() == []
+
+    with journal.open("copy", grace=0) as j:
+        j.confirm_restored(logs=[LOG])
+        attempt_payout(j)
+    assert lost_answers() == []
+    assert "SUCCEEDED" in run("resolve", "copy", "payout", "--not-performed", "--reason", "x", "--dry-run").output
+
+
+@pytest.mark.parametrize(
+    "error, is_listed", [(TimeoutError(), False), (PermissionError(), False), (journal.NotPerformed(), True)], ids=repr
+)
+def test_resend_is_listed_only_if_it_is_still_owed(live: Journal, error: Exception, is_listed: bool) -> None:
+    attempt_payout(live, PermissionError())
+    live.backup("copy")
+    deny_payout(live, resend=True)
+    attempt_payout(live, error)
+
+    assert bool(lost_answers()) == is_listed
+
+
+def test_answer_is_listed_until_it_is_repeated(live: Journal) -> None:
+    live.backup("copy")
+    attempt_payout(live, TimeoutError())
+    deny_payout(live)
+
+    with journal.open("copy", grace=0) as j:
+        j.confirm_restored(logs=[LOG])
+        attempt_payout(j)
+    assert lost_answers() == ["not-performed"]
+
+    run_json("resolve", "copy", "payout", "--not-performed", "--reason", "checked")
+    assert lost_answers() == []
+
+
+def test_answer_is_not_listed_after_an_attempt_since_the_restore(live: Journal) -> None:
+    live.backup("copy")
+    attempt_payout(live, TimeoutError())
+    deny_payout(live)
+
+    with journal.open("copy", grace=0) as j:
+        j.confirm_restored(without_logs=True)
+        attempt_payout(j, TimeoutError())
+
+    assert lost_answers() == []
+
+
+def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Journal) -> None:
+    attempt_payout(live, PermissionError())
+    live.backup("copy")
+    deny_payout(live, resend=True)
+    attempt_payout(live)
+    run_json(*CONFIRM, "--logs", LOG)
+
+    assert "it succeeded later" in run("status", "copy").stdout
+    run_json("resolve", "copy", "payout", "--accepted", "null", "--reason", "in the old logs")
+    assert "refused" not in run("status", "copy").stdout
+
+
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
     admin = Admin(live)
     for name in ("kept", "resumed", "lost", "repeated"):

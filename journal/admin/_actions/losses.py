@@ -33,7 +33,8 @@ def acknowledge_all(ctx: Context, *, actor: str, reason: str) -> Steps[int]:
     if status.is_catching_up:
         raise ValueError(
             "consumers are still catching up, and may redo some of the missing effects. "
-            "Try again when `journal status` no longer says so."
+            "Run `journal status`, and fix any consumer that is stuck or isn't running. "
+            "Try again once they have caught up, or acknowledge each effect by its key."
         )
     keys = (effect.key for effect in missing_effects.read_missing(ctx.store))
     count = 0
