@@ -260,6 +260,62 @@ def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Jo
     assert "refused" not in run("status", "copy").stdout
 
 
+@pytest.mark.parametrize("command", ["resolve", "retry"])
+@pytest.mark.parametrize("progress", ["queued", "half done", "done"])
+def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progress: str) -> None:
+    def pay() -> None:
+        calls.append("pay")
+        if len(calls) == 1:
+            raise PermissionError("the account is closed")
+
+    def mail() -> None:
+        if progress == "half done":
+            raise journal.NotPerformed("the mailer is down")
+
+    def recover(j: Journal) -> None:
+        intents = [
+            journal.Intent("pay", pay, idempotent=False, permanent=PermissionError),
+            journal.Intent("mail", mail, idempotent=False),
+        ]
+        j.recover("payouts", intents=lambda _: intents, start="beginning")
+
+    calls: list[str] = []
+    live.append("bob", 1, op_id="1")
+    recover(live)
+    live.backup("copy")
+    if command == "resolve":
+        Admin(live).resolve("pay", journal.NotPerformed("reopened"), resend=True, **SIGNED)
+    else:
+        Admin(live).resend_stream("payouts", "bob", **SIGNED)
+    if progress != "queued":
+        recover(live)
+
+    if progress != "done":
+        assert ("resend", "1") in losses("current_position")
+        assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
+        assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
+        assert run("retry", "copy", "1", "--consumer", "payouts", "--reason", "reopened").exit_code == 0
+    assert ("resend",) not in losses()
+    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+    with journal.open("copy", grace=0) as restored:
+        recover(restored)
+
+    assert len(calls) == 2  # The refusal and the payment.
+
+
+def test_lost_resume_is_listed_without_holding_up_the_confirmation(live: Journal) -> None:
+    live.append("ann", 1, op_id="1")
+    live.recover("mails", intents=lambda _: [], start="end")
+    Admin(live).pause("consumer", "mails", **SIGNED)
+    live.backup("copy")
+    Admin(live).resume("consumer", "mails", **SIGNED)
+
+    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+    assert "lost resume" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+    run("resume", "copy", "consumer", "mails", "--reason", "fixed")
+    assert "lost resume" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+
+
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
     admin = Admin(live)
     for name in ("kept", "resumed", "lost", "repeated"):

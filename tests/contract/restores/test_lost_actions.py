@@ -3,6 +3,7 @@
 import re
 import time
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -216,3 +217,34 @@ def test_resume_in_another_file_counts_only_if_the_lines_have_times(payouts: Pay
             payouts.j.confirm_restored(logs=[payouts.log, other])
     else:
         payouts.j.confirm_restored(logs=[other, payouts.log])
+
+
+def test_unfinished_resend_must_be_repeated(payouts: Payouts) -> None:
+    payouts.act("dismiss bob")
+    payouts.back_up()
+    payouts.act("resend bob")
+    payouts.restore()
+    assert "the resend of event 'payout' in stream 'bob'" in payouts.refusal()
+
+    payouts.admin.retry_consumer("payouts", skipped=payouts.bob, **BY)
+    payouts.confirm()
+    payouts.recover()
+
+    assert sorted(payouts.paid) == ["ann", "bob"]
+
+
+@pytest.mark.parametrize("op_id", ["bonus", "wages"])
+def test_cancelled_timer_must_be_cancelled_again(payouts: Payouts, op_id: str) -> None:
+    def declare_wages() -> None:
+        payouts.j.cron("cy", "owed", "0 0 1 1 *", "UTC", name="wages")
+
+    declare_wages()
+    payouts.j.schedule("cy", "owed", after=timedelta(hours=1), op_id="bonus")
+    payouts.back_up()
+    payouts.admin.cancel_timer("cy", op_id, **BY)
+    payouts.restore()
+    assert f"the cancellation of timer {op_id!r} in stream 'cy'" in payouts.refusal()
+
+    payouts.admin.cancel_timer("cy", op_id, **BY)
+    declare_wages()
+    payouts.confirm()

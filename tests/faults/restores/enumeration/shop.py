@@ -89,7 +89,15 @@ class Shop:
         self.is_confirmed = False
 
     def confirm(self) -> None:
-        confirm_despite_gaps(self.j, [self._log])  # The jump between two restores in one second looks like a gap.
+        try:
+            confirm_despite_gaps(self.j, [self._log])  # The jump between two restores in one second looks like a gap.
+        except ValueError as error:
+            if "the resend of event" not in str(error):
+                raise
+            # The operator takes the error's way out, and leaves the resend to a later `decide`.
+            Admin(self.j).pause("consumer", "orders", actor="operator", reason="restore")
+            confirm_despite_gaps(self.j, [self._log])
+            Admin(self.j).resume("consumer", "orders", actor="operator", reason="restore")
         self.is_confirmed = True
 
     def needs_operator(self) -> bool:
