@@ -11,7 +11,7 @@ from tests.faults.restores.service import serve
 from tests.faults.restores.verdict import Result
 from tests.support.lines import read_lines
 from tests.support.processes import KILLED, Process, Processes
-from tests.support.restores import confirm_despite_gaps
+from tests.support.restores import confirm_despite_lost_answers
 
 PAIRS = [(kind, route) for kind, route in itertools.product(KINDS, ROUTES) if kind != "once" or route in COMMAND_ROUTES]
 """Every kind of effect on every route. Outside `COMMAND_ROUTES`, all keys are business keys."""
@@ -53,7 +53,7 @@ class Drill:
             self._sent_unconfirmed.update(self._provider.counts() - delivered)
             with journal.open(self.location) as j:
                 logs = sorted(self.directory.glob("*.log")) if has_logs else []
-                confirm_despite_gaps(j, logs, look_up_for=look_up_for)  # Kills leave gaps.
+                confirm_despite_lost_answers(j, logs, "orders", look_up_for=look_up_for)  # Kills leave gaps.
             self._serve(self._retries(0.3), restarts=False)
             if is_first and not reuses_backup:
                 self.back_up()

@@ -13,7 +13,7 @@ from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUnresolvedError
 from journal.testing import ManualClock
 from tests.faults.restores.enumeration.provider import RECEIPT, WINDOW_SECONDS, Answer, DeclinedError, Provider
-from tests.support.restores import confirm_despite_gaps
+from tests.support.restores import confirm_despite_lost_answers
 
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
@@ -89,15 +89,8 @@ class Shop:
         self.is_confirmed = False
 
     def confirm(self) -> None:
-        try:
-            confirm_despite_gaps(self.j, [self._log])  # The jump between two restores in one second looks like a gap.
-        except ValueError as error:
-            if "the resend of event" not in str(error):
-                raise
-            # The operator takes the error's way out, and leaves the resend to a later `decide`.
-            Admin(self.j).pause("consumer", "orders", actor="operator", reason="restore")
-            confirm_despite_gaps(self.j, [self._log])
-            Admin(self.j).resume("consumer", "orders", actor="operator", reason="restore")
+        # The logs are complete, but the jump between two restores in one second looks like a gap.
+        confirm_despite_lost_answers(self.j, [self._log], "orders")
         self.is_confirmed = True
 
     def needs_operator(self) -> bool:
@@ -108,10 +101,13 @@ class Shop:
         self.decisions += 1
         if self.provider.is_refunded:  # `NotPerformed` would ship the order.
             return
+        record = self.j.record(ORDER)
+        assert record is not None
         Admin(self.j).resolve(
             ORDER,
             Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
             resend=self.kind.route == "consumer" and not self.provider.shipments,
+            expected_position=record.position,
             actor="operator",
             reason="checked",
         )

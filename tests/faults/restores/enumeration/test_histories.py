@@ -30,6 +30,12 @@ def test_interrupted_attempt_in_the_backup_is_not_shipped_after_a_refund(guarant
     assert run(Kind("saga", guarantee, "authoritative"), history, tmp_path).verdict == "right"
 
 
+def test_operator_can_decide_a_shipment_that_was_sent_again(tmp_path: Path) -> None:
+    history = ("lose-request", "decide", "lose-request", "decide")
+
+    assert run(Kind("saga", "plain", "none"), history, tmp_path).verdict == "right"
+
+
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.route == "intent"], ids=str)
 def test_order_that_comes_back_changed_takes_no_earlier_shipment(kind: Kind, tmp_path: Path) -> None:
     results = list(explore(kind, 4, tmp_path, ("lose-reply", "restore", "change")))
