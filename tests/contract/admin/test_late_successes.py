@@ -80,3 +80,14 @@ def test_cleared_key_can_fail_and_run_again_after_a_late_success(j: Journal, adm
 
     assert admin.duplicates() == []
     assert j.effect("charge", run=Stub("ch-2")) == Accepted("ch-2", "run")
+
+
+def test_run_after_clearing_does_not_duplicate_an_earlier_late_success(j: Journal, admin: Admin, clock: Clock) -> None:
+    with slow_charge(j, clock):
+        denied_at = j.head()
+    admin.resolve("charge", Accepted("ch-1"), expected_position=denied_at, **BY)
+    j.clear_effect("charge", reason="refunded")
+
+    j.effect("charge", run=Stub("ch-2"))
+
+    assert admin.duplicates() == []
