@@ -80,6 +80,8 @@ class Record:
     is_acknowledged: bool = False
     has_doubtful_attempt: bool = False
     """Whether an attempt that has ended may have reached the provider."""
+    has_late_success: bool = False
+    """Whether an attempt has returned after an operator resolved the effect."""
 
     @property
     def may_have_happened(self) -> bool:
@@ -398,6 +400,11 @@ class Model:
         self._add_event(key, "released", record.attempts, reason=reason)
         self.records[key] = replace(record, reason=reason)
 
+    def _succeed_late(self, key: Key) -> None:
+        record = self.records[key]
+        self._add_event(key, "late", record.attempts)
+        self.records[key] = replace(record, has_late_success=True)
+
     def conflicts(self, key: Key, guarantee: str, request: Any) -> bool:
         """Return whether the key was recorded with a different request, or is in doubt under another guarantee."""
         record, asked = self.records.get(key), fingerprint(request)
@@ -493,6 +500,7 @@ class Model:
             self._accept(key, run[1], "run")
         elif action == "resolved":
             self._resolve(key, run[1])
+            self._succeed_late(key)
 
     def _resolve(self, key: Key, outcome: Script) -> None:
         if outcome[0] == "accepted":
@@ -506,7 +514,8 @@ class Model:
         record = self.records[key]
         if record.phase == "accepted" or not is_current:
             raise ExpectedError("EffectConflictError", key=key)
-        has_succeeded = record.phase == "intent" and record.reason == "proof-rejected"
+        has_rejected_result = record.phase == "intent" and record.reason == "proof-rejected"
+        has_succeeded = has_rejected_result or record.has_late_success
         if has_succeeded and outcome[0] == "failed":
             raise ExpectedError("EffectConflictError", key=key)
         self._resolve(key, outcome)

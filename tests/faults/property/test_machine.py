@@ -731,8 +731,9 @@ class JournalMachine(RuleBasedStateMachine):
                     assert expected.phase == "failed" or record.error
             events = self.j.history(key)
             assert list(map(plain_event, events)) == list(map(plain_event, self.model.events.get(key, [])))
-            if record is not None and events[-1].phase != "released":
-                assert (record.position, record.last_at) == (events[-1].position, events[-1].at)
+            changes = [event for event in events if event.phase != "late"]
+            if record is not None and changes[-1].phase != "released":
+                assert (record.position, record.last_at) == (changes[-1].position, changes[-1].at)
 
     @invariant()
     def filters_match(self) -> None:
