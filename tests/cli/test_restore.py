@@ -292,11 +292,21 @@ def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progr
 
     if progress != "done":
         assert ("resend", "1") in losses("current_position")
-        assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
         assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
+        assert "only if it is listed as a lost answer" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+        if ("answer",) in losses():
+            assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
+            assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
+        else:
+            assert run("pause", "copy", "consumer", "payouts", "--reason", "restore").exit_code == 0
+            assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+            assert "it succeeded later" in run("status", "copy").stdout
+            assert run("resolve", "copy", "pay", "--accepted", "null", "--reason", "logged").exit_code == 0
+            assert run("resume", "copy", "consumer", "payouts", "--reason", "restored").exit_code == 0
         assert run("retry", "copy", "1", "--consumer", "payouts", "--reason", "reopened").exit_code == 0
-    assert ("resend",) not in losses()
-    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+    assert "lost resend" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+    if not is_confirmed():
+        assert run(*CONFIRM, "--logs", LOG).exit_code == 0
     with journal.open("copy", grace=0) as restored:
         recover(restored)
 
@@ -309,11 +319,22 @@ def test_lost_resume_is_listed_without_holding_up_the_confirmation(live: Journal
     Admin(live).pause("consumer", "mails", **SIGNED)
     live.backup("copy")
     Admin(live).resume("consumer", "mails", **SIGNED)
+    live.append("bob", 1, op_id="1")
 
+    assert losses() == [("event",), ("resume",)]
     assert run(*CONFIRM, "--logs", LOG).exit_code == 0
     assert "lost resume" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
     run("resume", "copy", "consumer", "mails", "--reason", "fixed")
     assert "lost resume" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+
+
+def test_cancellation_in_an_impossible_stream_is_an_unreadable_line(live: Journal) -> None:
+    live.cron("ann lee", "owed", "0 0 1 1 *", "UTC", name="wages")
+    live.backup("copy")
+    Admin(live).cancel_timer("ann lee", "wages", **SIGNED)
+    LOG.write_text(LOG.read_text().replace("ann lee", r"\ud800"))
+
+    assert "cannot read line" in run(*CONFIRM, "--logs", LOG).stderr
 
 
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
