@@ -115,6 +115,16 @@ def test_imported_turn_is_not_answered_again(j: journal.Journal) -> None:
     assert count_refunds() == 0
 
 
+def test_message_that_is_retried_after_a_reset_refunds_once(j: journal.Journal) -> None:
+    chat = plain_chat(j, insist)
+    chat("message-1", "Refund order 7.")
+    j.reset("chat-1")
+
+    chat("message-1", "Refund order 7.")
+
+    assert count_refunds() == 1
+
+
 def test_model_that_sees_the_error_pays_again(j: journal.Journal) -> None:
     edit("with_langgraph.py", "OutcomeUnknown(GraphBubbleUp)", "OutcomeUnknown(Exception)")
     chat = langgraph_chat(j, insist)
@@ -191,7 +201,7 @@ def test_malformed_reply_is_not_recorded(j: journal.Journal) -> None:
 
 def test_release_with_other_keys_does_not_repeat_a_finished_turn(j: journal.Journal) -> None:
     plain_chat(j, insist)("message-1", "Refund order 7.")
-    edit("agent.py", 'effect_key("refund"', 'effect_key("reimburse"')
+    edit("agent.py", 'op_id, "refund"', 'op_id, "reimburse"')
     del sys.modules["agent"]
 
     plain_chat(j, insist)("message-2", "Thank you.")
