@@ -3,7 +3,7 @@
 import pathlib
 import re
 
-from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
+from journal._effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from journal._format.records import Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from journal._runtime.logs import EventLog
+from journal._audit.log_writer import EventLog
 from journal._support.redaction import error_text, inherit_secrets
 
 

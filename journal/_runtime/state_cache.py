@@ -6,7 +6,7 @@ import threading
 from collections import OrderedDict
 from typing import Final
 
-from journal._core.log.hooks import StreamState
+from journal._log.hooks import StreamState
 from journal._support.sizes import VALUE_BYTES_MAX
 
 STATES_MAX: Final = 4_096

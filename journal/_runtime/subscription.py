@@ -6,7 +6,7 @@ import contextlib
 import threading
 from collections.abc import Callable
 
-from journal._runtime.logs import EventLog
+from journal._audit.log_writer import EventLog
 from journal._store import Store
 
 

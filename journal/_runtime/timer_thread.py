@@ -8,10 +8,10 @@ import threading
 import weakref
 from functools import partial
 
-from journal._core.timers.polling import poll_beside_consumers
 from journal._runtime.handle import Handle
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import ThreadCall
+from journal._timers.polling import poll_beside_consumers
 from journal.errors import JournalClosedError
 
 

@@ -7,9 +7,9 @@ from typing import Annotated, Any
 import typer
 
 from journal._codec.text import format_second
-from journal._core.timers.rows import to_nanoseconds
+from journal._operator.reports import timers as timer_reports
+from journal._timers.rows import to_nanoseconds
 from journal.admin import Status, TimerStatus
-from journal.admin._reports import timers as timer_reports
 from journal.cli import change_options, common
 from journal.cli.tables import print_prose
 from journal.values import Timer

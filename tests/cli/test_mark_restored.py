@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal._storage.lmdb.paths import read_metas
+from journal._backends.lmdb.paths import read_metas
 from tests.support.cli import json_logger, run, run_json
 from tests.support.interpreter import Interpreter
 

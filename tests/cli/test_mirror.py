@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal._storage.lmdb import locking
-from journal._storage.lmdb.mirror import writer
+from journal._backends.lmdb import locking
+from journal._backends.lmdb.mirror import writer
 from journal._support import files, system
 from journal.errors import (
     CorruptRecordError,
@@ -557,7 +557,7 @@ def test_running_service_obeys_a_start_a_stop_and_another_start(service: Interpr
 
 @pytest.mark.slow
 def test_start_is_refused_while_an_earlier_release_writes(service: Interpreter) -> None:
-    service.run("from journal._storage.lmdb import owners; owners.LEVEL = 0")
+    service.run("from journal._backends.lmdb import owners; owners.LEVEL = 0")
     service.run("j = journal.open(path); j.append('orders', 'book', op_id='1')")
 
     assert "upgrade every process" in fail("store", "start-mirror", SHOP, MIRROR)
@@ -570,7 +570,7 @@ def test_earlier_release_refuses_a_mirrored_journal_but_opens_its_backup(monkeyp
     sell("book")
     succeed("store", "backup", SHOP, "backup")
 
-    monkeypatch.setattr("journal._storage.lmdb.format.LEVEL", 0)
+    monkeypatch.setattr("journal._backends.lmdb.format.LEVEL", 0)
 
     assert "level 1" in fail("status", SHOP)
     assert orders(Path("backup")) == ["book"]

@@ -36,8 +36,8 @@ def test_every_lost_event_is_listed_and_no_lost_effect_is_repeated() -> None:
 
 @pytest.mark.not_on("win32", reason="Windows has no mirror")
 def test_mirror_of_an_existing_journal_has_every_row(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._storage.lmdb.mirror.writer.COPY_STEP_BYTES", 300)
-    monkeypatch.setattr("journal._storage.lmdb.mirror.writer._COPY_ROWS", 2)
+    monkeypatch.setattr("journal._backends.lmdb.mirror.writer.COPY_STEP_BYTES", 300)
+    monkeypatch.setattr("journal._backends.lmdb.mirror.writer._COPY_ROWS", 2)
     Path("mirror").mkdir()
     with journal.open("live") as j:
         j.append_all("orders", [(name, name) for name in NAMES])

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, Transaction
-from journal._storage.lmdb.headroom import OUTCOME_BYTES
+from journal._backends.lmdb.headroom import OUTCOME_BYTES
 from journal.errors import JournalFullError
 from tests.support.journals import accept, leave_open
 from tests.support.platforms import needs_rlimit

@@ -15,11 +15,11 @@ import pytest
 
 import journal
 from journal import Accepted, Reducer
+from journal._backends.lmdb import environment, locking, store, writer
 from journal._codec import payloads
-from journal._core.effects import protocol
-from journal._core.log import append, checks, hooks, snapshots
+from journal._effects import protocol
+from journal._log import append, checks, hooks, snapshots
 from journal._runtime import group_commit, singleflight, sync_driver
-from journal._storage.lmdb import environment, locking, store, writer
 from journal._store import Decision, Pending, Write
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.stubs import unused

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry
-from journal._core.log.cursors import read_row
+from journal._log.cursors import read_row
 from journal._support import files
 from journal.errors import JournalUnavailableError
 from tests.support import cli
@@ -29,7 +29,7 @@ ONCE = Retry(attempts=1)
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._runtime.handle._RETRY_SECONDS", 0.01)
-    monkeypatch.setattr("journal._core.consumers.loop._OUTAGE_SECONDS", 0.01)
+    monkeypatch.setattr("journal._consumers.loop._OUTAGE_SECONDS", 0.01)
 
 
 @pytest.fixture

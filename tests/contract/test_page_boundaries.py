@@ -13,9 +13,9 @@ from msgspec import Struct
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
-from journal._core.consumers.events.unfinished_effects import _records_between
+from journal._backends import transfer
+from journal._consumers.events.unfinished_effects import _records_between
 from journal._runtime.locations import move
-from journal._storage import transfer
 from tests.support.journals import accept, leave_open, sum_reducer
 from tests.support.small_pages import NAMES
 from tests.support.stubs import Clock
@@ -58,7 +58,7 @@ def test_every_imported_event_is_read(j: Journal) -> None:
 
 @pytest.mark.lmdb
 def test_read_continues_after_the_most_rows_of_one_scan(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._storage.lmdb.reader.SCAN_ROWS", 1)
+    monkeypatch.setattr("journal._backends.lmdb.reader.SCAN_ROWS", 1)
     place_orders(j)
 
     assert [event.op_id for event in j.read()] == NAMES
@@ -68,7 +68,7 @@ def test_every_concurrent_append_is_committed_and_wakes_its_follower(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if str(path).startswith("postgresql://"):  # Its writer divides each batch again.
-        monkeypatch.setattr("journal._storage.postgres.writer._BATCH_WRITES_MAX", 1)
+        monkeypatch.setattr("journal._backends.postgres.writer._BATCH_WRITES_MAX", 1)
 
     async def main() -> list[str]:
         async with asyncio.timeout(TIMEOUT_SECONDS), await journal.open_async(path) as j:
@@ -274,7 +274,7 @@ def test_reader_is_behind_if_an_event_follows_pages_of_other_records(j: Journal)
 def test_events_are_forgotten_although_each_is_too_large_for_a_batch(
     j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._core.removal.deletion.WEIGHT_MAX", 0)
+    monkeypatch.setattr("journal._retention.deletion.WEIGHT_MAX", 0)
     place_orders(j)
     for event in list(j.read()):
         accept(j, event.effect_key("mail"))

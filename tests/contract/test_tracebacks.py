@@ -51,7 +51,7 @@ def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:
 
 
 def test_bug_in_the_library_keeps_its_frames(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.log.reading.check_stream", None)
+    monkeypatch.setattr("journal._log.reading.check_stream", None)
 
     with pytest.raises(TypeError, match="not callable") as raised:
         j.sequence("orders")

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import journal
+from journal._backends.lmdb import owners
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate, move
-from journal._storage.lmdb import owners
 from journal.errors import JournalClosedError, UnsupportedFormatError
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect, sql
@@ -19,8 +19,8 @@ from tests.support.threads import wait_until
 
 RAISE_LOCAL_LEVEL = """
 from msgspec.structs import replace
-from journal._storage.lmdb.format import HEADER_KEY
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.format import HEADER_KEY
+from journal._backends.lmdb.store import LmdbStore
 from journal._store import encode
 
 store = LmdbStore(location)

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 import journal
-from journal._core.log.tag_declarations import DeclaredTag
 from journal._format.records import CompactionRecord
+from journal._log.tag_declarations import DeclaredTag
 from journal._runtime.handle import is_postgres_url
 from journal._store import CURSORS, META, RESTORED_KEY, digest
 from journal.admin import Admin
@@ -104,7 +104,7 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
 ) -> None:
     with journal.open(tmp_path / "journal") as j:
         with monkeypatch.context() as patch:
-            patch.setattr("journal._core.log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
+            patch.setattr("journal._log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
             j.append_all("numbers", [("1", [1, False, 1])])
         assert b" [1,false,1] \n" in (tmp_path / "journal" / "data.mdb").read_bytes()
 
@@ -173,7 +173,7 @@ def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
     shop.j.append("orders", Placed(), op_id="1")
     shop.j.compact("orders", shop.j.head())
     with monkeypatch.context() as patch:
-        patch.setattr("journal.admin._actions.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
+        patch.setattr("journal._retention.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
         Admin(shop.j).erase_stream("orders", actor="ann", reason="asked")
     shop.j.reset("orders")
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 import journal
+from journal._backends.lmdb.store import LmdbStore
 from journal._format.records import TIMERS_LEVEL
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import move
-from journal._storage.lmdb.store import LmdbStore
 from journal._store import MIRROR_KEY
 from journal.admin import Admin
 from journal.errors import CorruptRecordError, JournalBusyError
@@ -47,7 +47,7 @@ def level_of(location: str | Path) -> int:
 
 def open_as_earlier_release(process: Interpreter, location: str) -> None:
     store = "postgres" if is_postgres_url(location) else "lmdb"
-    process.run(f"import journal; from journal._storage.{store} import owners; owners.LEVEL = 1")
+    process.run(f"import journal; from journal._backends.{store} import owners; owners.LEVEL = 1")
     process.run(f"j = journal.open({location!r}); j.append('orders', 'pen', op_id='2')")
 
 

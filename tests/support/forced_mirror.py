@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from journal._storage.lmdb import paths
-from journal._storage.lmdb.mirror import setting
-from journal._storage.lmdb.mirror.format import MirrorFiles
-from journal._storage.lmdb.reader import Snapshot
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb import paths
+from journal._backends.lmdb.mirror import setting
+from journal._backends.lmdb.mirror.format import MirrorFiles
+from journal._backends.lmdb.reader import Snapshot
+from journal._backends.lmdb.store import LmdbStore
 
 
 @contextlib.contextmanager

@@ -8,9 +8,9 @@ from unittest.mock import patch
 import msgspec
 
 import journal
+from journal._backends.lmdb import owners
 from journal._format.records import FORMAT_VERSION, OwnerRow
 from journal._format.tables import TAG_NEEDS, TAGS
-from journal._storage.lmdb import owners
 from journal._store import IDENTITIES, STEPS
 from journal.admin import Admin
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain

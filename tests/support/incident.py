@@ -14,8 +14,8 @@ from msgspec.structs import replace
 import journal
 from journal import Committed, Intent, Journal, Key, NotPerformed
 from journal._codec.keys import encode_key
-from journal._core.effects.ledger import read_effect
-from journal._core.effects.reading import read_events
+from journal._effects.ledger import read_effect
+from journal._effects.reading import read_events
 from journal._format.records import LATE, VIA_RUN
 from journal._store import Write
 from journal.admin import Admin

@@ -10,9 +10,9 @@ from typing import Any
 
 import lmdb
 
+from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
-from journal._storage.lmdb.store import LmdbStore
 from journal._store import STEPS, Decision, Pending, SpaceClass, Write
 from tests.support.threads import TIMEOUT_SECONDS
 

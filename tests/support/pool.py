@@ -11,8 +11,8 @@ import psycopg
 import pytest
 from psycopg.pq import TransactionStatus
 
-from journal._storage.postgres.client import Client, Connection
-from journal._storage.postgres.url import parse_url
+from journal._backends.postgres.client import Client, Connection
+from journal._backends.postgres.url import parse_url
 
 
 class ConnectionPool:

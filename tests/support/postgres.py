@@ -77,7 +77,7 @@ def connect(url: str, **options: Any) -> Any:
     """Return a psycopg connection whose search path is the schema of a journal URL."""
     import psycopg
 
-    from journal._storage.postgres.url import parse_url
+    from journal._backends.postgres.url import parse_url
 
     address = parse_url(url)
     return psycopg.connect(**address.parameters | {"options": f"-c search_path={address.schema}"} | options)

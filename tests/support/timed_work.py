@@ -6,17 +6,17 @@ NEVER_SECONDS = 3_600
 """Longer than any test may run."""
 
 PERIODS = (
-    "journal._core.consumers.concurrent.saver.SAVE_SECONDS",
-    "journal._core.consumers.progress.cursor_rows.SAVE_SECONDS",
-    "journal._core.consumers.project.Projection._idle_seconds",
-    "journal._core.log.pacing._FRESH_SECONDS",
+    "journal._consumers.concurrent.saver.SAVE_SECONDS",
+    "journal._consumers.progress.cursor_rows.SAVE_SECONDS",
+    "journal._consumers.project.Projection._idle_seconds",
+    "journal._log.pacing._FRESH_SECONDS",
     "recovery.scheduling.scheduler.SLOW_SECONDS",
 )
 """The library does extra work when one of these has passed, which happens more often on a slow machine."""
 
 THROTTLES = (
-    "journal._core.consumers.concurrent.feed._SEARCH_SECONDS",
-    "journal._core.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS",
+    "journal._consumers.concurrent.feed._SEARCH_SECONDS",
+    "journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS",
 )
 """These combine necessary work on a fast machine. Without them, every machine does as much as the slowest one."""
 

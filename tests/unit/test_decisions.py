@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from journal._core.effects.ledger import InvalidTransitionError, check_transition
+from journal._effects.ledger import InvalidTransitionError, check_transition
 from journal._format.records import Guarantee, Phase, Via
 from recovery import NEGATIVE_ANSWERS, decide
 

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 
 from journal import _store
-from journal._core.consumers.pages import Pager
-from journal._core.consumers.progress import lag, ownership
-from journal._core.consumers.progress.failures import StuckError
-from journal._core.log import cursors, reading, restores, streams
-from journal._core.log.schemas import Schema
+from journal._consumers.pages import Pager
+from journal._consumers.progress import lag, ownership
+from journal._consumers.progress.failures import StuckError
 from journal._core.requests import Callback, Context, Log, Read, Run, Steps
 from journal._format.records import CursorRow
+from journal._log import cursors, reading, restores, streams
+from journal._log.schemas import Schema
 from journal.contrib._read_models.tables import Checkpoint, Definition, EndedTransactionError, Tables, transaction
 from journal.errors import CompactedCursorError, InvalidOperationError
 from journal.values import Committed

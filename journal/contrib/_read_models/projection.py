@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 from typing import Final
 
-from journal._core.consumers.control import Control
-from journal._core.consumers.loop import sleep
-from journal._core.consumers.project import Projection
-from journal._core.log.cursors import READ_MODEL_KIND
-from journal._core.log.hooks import Hooks
+from journal._consumers.control import Control
+from journal._consumers.loop import sleep
+from journal._consumers.project import Projection
 from journal._core.requests import Context, CursorChangedError, Log, Read, RoundAbortedError, Steps, StoppingError
+from journal._log.cursors import READ_MODEL_KIND
+from journal._log.hooks import Hooks
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.tables import Checkpoint
 from journal.values import Committed

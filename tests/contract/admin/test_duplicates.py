@@ -11,7 +11,7 @@ from journal import (
     Key,
     NotPerformed,
 )
-from journal._core.effects import late_records
+from journal._effects import late_records
 from journal._format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError

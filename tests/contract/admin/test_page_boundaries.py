@@ -32,7 +32,7 @@ def test_timeline_searches_every_stream(j: Journal) -> None:
 
 
 def test_every_event_of_a_stream_is_erased(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.log.reading.envelopes.__defaults__", (PAGE_SIZE,))
+    monkeypatch.setattr("journal._log.reading.envelopes.__defaults__", (PAGE_SIZE,))
     j.append_all("ann", ORDERS)
 
     assert Admin(j).erase_stream("ann", **BY) == len(NAMES)

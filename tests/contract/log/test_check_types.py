@@ -233,7 +233,7 @@ def test_type_that_no_event_has_can_still_be_edited(deploy: Deploy) -> None:
 
 
 def test_type_counts_as_used_if_the_search_gives_up(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.shapes.review._SEARCH_PAGES_MAX", 1)
+    monkeypatch.setattr("journal._evolution.review._SEARCH_PAGES_MAX", 1)
     with open_journal(events=Sold | Other) as j:
         j.append_all("others", [(str(number), Other()) for number in range(300)])
 

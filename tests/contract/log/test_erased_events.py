@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, StateErasedError
-from journal._core.removal import compaction
+from journal._retention import compaction
 from journal.admin import Admin
 from tests.support.operators import BY
 from tests.support.postgres import connect

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 import journal
-from journal._core.log import outbox, outbox_entries
 from journal._format.records import OutboxRow
+from journal._log import outbox, outbox_entries
 from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
 from journal.admin import Admin
 

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 import journal
 from journal import Journal
-from journal._core.removal import pruning
+from journal._backends.lmdb.format import RANGES, log_key
 from journal._format.records import CompactionRecord, DeletionRow
 from journal._format.tables import FLOORS
+from journal._retention import pruning
 from journal._runtime import state_cache
-from journal._storage.lmdb.format import RANGES, log_key
 from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, STREAMS, encode, pack_u64
 from journal.errors import (
     CompactedCursorError,
@@ -219,7 +219,7 @@ def test_compaction_can_be_overtaken_by_another(j: Journal) -> None:
 def test_load_restarts_if_operations_are_dropped_concurrently(
     j: Journal, action: Any, balance: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._core.log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
+    monkeypatch.setattr("journal._log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
     clear_state_cache(j)
     before_call(j, "read_operations", lambda: (action(j), j.compact("s", 3)))
 
@@ -323,7 +323,7 @@ def test_evicted_state_is_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._core.log.hooks.EPOCHS_CACHED_MAX", 1)
+    monkeypatch.setattr("journal._log.hooks.EPOCHS_CACHED_MAX", 1)
     put(j, 1, stream="t")
     for stream in "st":
         j.reset(stream)

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
-from journal._core.log import past_states
+from journal._log import past_states
 from journal.errors import CompactedCursorError
 from tests.support.races import Races
 from tests.support.stubs import Clock, Stub, unused

@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal._core.consumers.progress.ownership import OwnedCursor
+from journal._consumers.progress.ownership import OwnedCursor
 from journal._core.requests import Callback, Steps
 from tests.support.stubs import RecordingLogger, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall

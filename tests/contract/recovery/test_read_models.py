@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from journal import Committed, Journal, Retry
-from journal._core.consumers.control import Control
-from journal._core.consumers.pages import Pager
+from journal._consumers.control import Control
+from journal._consumers.pages import Pager
 from journal.contrib import sql
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.projection import SqlProjection

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal._core.consumers.concurrent import coordinator
-from journal._core.consumers.events.concurrent_source import ConcurrentSource
-from journal._core.consumers.progress.ownership import OwnedCursor
+from journal._consumers.concurrent import coordinator
+from journal._consumers.events.concurrent_source import ConcurrentSource
+from journal._consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
 from recovery.halts import Halts
 from recovery.workers import Workers
@@ -68,7 +68,7 @@ class Bank:
         return self.j.consumer("bank", start="beginning", ordered_by=self._customer, **defaults | options)
 
     def save_every(self, seconds: float) -> None:
-        self._patch.setattr("journal._core.consumers.concurrent.saver.SAVE_SECONDS", seconds)
+        self._patch.setattr("journal._consumers.concurrent.saver.SAVE_SECONDS", seconds)
 
     def give_it_time(self) -> None:
         """Wait until the consumer has checked its cursor several times, and so has had the chance to read on."""
@@ -80,7 +80,7 @@ class Bank:
 
 @pytest.fixture
 def bank(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
-    monkeypatch.setattr("journal._core.consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
     log = RecordingLogger()
     bank = Bank(open_journal(logger=log), log, monkeypatch)
     yield bank

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import astuple
 
 from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
-from journal._core.consumers.repairs import cursor_actions
+from journal._consumers.repairs import cursor_actions
 from journal.admin import StreamChange
 from journal.errors import InvalidCompactionError
 from tests.support.stubs import Stub
@@ -20,7 +20,7 @@ ANN = [f"ann-{number}" for number in range(1, 6)]
 
 @pytest.fixture
 def tenants(open_journal: Callable[..., Journal], monkeypatch: pytest.MonkeyPatch) -> Tenants:
-    monkeypatch.setattr("journal.admin._actions.streams.ROWS_PER_COMMIT", 2)
+    monkeypatch.setattr("journal._operator.actions.streams.ROWS_PER_COMMIT", 2)
     return Tenants(open_journal())
 
 

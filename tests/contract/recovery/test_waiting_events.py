@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
-from journal._core.consumers.concurrent.saver import Saver
-from journal._core.consumers.progress import deferred
-from journal._core.consumers.repairs.known_actions import KnownActions
-from journal._core.log.cursors import cursor_key, read_row
+from journal._consumers.concurrent.saver import Saver
+from journal._consumers.progress import deferred
+from journal._consumers.repairs.known_actions import KnownActions
 from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
+from journal._log.cursors import cursor_key, read_row
 from journal._store import encode, scan_all
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
@@ -109,8 +109,8 @@ def test_failure_is_saved_before_it_is_logged(open_journal: Callable[..., Journa
 def test_failure_is_saved_at_once_although_the_workers_stay_busy(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._core.consumers.concurrent.saver.SAVE_SECONDS", HOUR)
-    monkeypatch.setattr("journal._core.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", HOUR)
+    monkeypatch.setattr("journal._consumers.concurrent.saver.SAVE_SECONDS", HOUR)
+    monkeypatch.setattr("journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", HOUR)
     slow = payroll.slow_down("bob")
     payroll.freeze("ann")
     payroll.add("bob 1", "ann 1")
@@ -811,7 +811,7 @@ def test_compaction_cannot_pass_a_cursor_with_waiting_events(payroll: Payroll, p
 def test_waiting_event_that_the_previous_version_has_compacted_is_an_error(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch, is_running: bool
 ) -> None:
-    monkeypatch.setattr("journal._core.removal.compaction._Compaction._check_cursors", Stub(None))
+    monkeypatch.setattr("journal._retention.compaction._Compaction._check_cursors", Stub(None))
     payroll.block_ann()
 
     with contextlib.ExitStack() as stack:

@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
-from journal._core.effects.restore import logged_effects, lost_attempts
+from journal._effects.after_restore import logged_effects, lost_attempts
 from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall

@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 
 from journal import Committed, Intent, Journal, Transaction
-from journal._core.timers import rows
+from journal._timers import rows
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import BY_ANN, DAY, HOUR, START, admin_of, events, note, set_renewal, states

@@ -8,9 +8,9 @@ from unittest import mock
 import msgspec
 
 from journal import Committed, Journal, Transaction
-from journal._core.consumers.pages import Pager
-from journal._core.effects import lookups, outcomes
-from journal._core.log.tags.reading import TagSelection
+from journal._consumers.pages import Pager
+from journal._effects import lookups, outcomes
+from journal._log.tags.reading import TagSelection
 from journal._store import Row
 from journal.contrib._read_models.tables import _SAVE, Tables
 from tests.faults.chaos import bank, ledger

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from journal import Committed, Journal
-from journal._core.consumers.progress import deferred
-from journal._core.log.cursors import read_row
+from journal._consumers.progress import deferred
 from journal._format.tables import DEFERRED_EVENTS
+from journal._log.cursors import read_row
 from tests.faults.chaos import ledger
 from tests.faults.chaos.faults import LOST_JOURNAL, Faults
 from tests.faults.chaos.notices import NOTIFY, STREAMS, Notices

@@ -31,7 +31,7 @@ from journal import (
     JournalError,
     NotPerformed,
 )
-from journal._storage.lmdb import pages
+from journal._backends.lmdb import pages
 from tests.support.stubs import RecordingLogger, raising
 
 MASKS: Final = (0x01, 0xFF)

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed
-from journal._core.removal import compaction
+from journal._retention import compaction
 from journal._store import DELETIONS, scan_all
 from journal.errors import CompactedCursorError
 from tests.faults.crash.support.injection import CrashInjector

@@ -7,7 +7,7 @@ from typing import Any
 import lmdb.verify
 import pytest
 
-from journal._storage.lmdb import pages, paths
+from journal._backends.lmdb import pages, paths
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.service import STREAM, Delivery, Workspace
 from tests.support.processes import Processes, receive_from_parent, send_to_parent

@@ -2,7 +2,7 @@
 
 import pytest
 
-from journal._storage.lmdb import paths
+from journal._backends.lmdb import paths
 from tests.faults.crash.support.service import Service, Workspace
 from tests.faults.crash.support.state import check_all, recover
 from tests.support.processes import Processes, receive_from_parent, send_to_parent

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 import journal
-from journal._storage.lmdb import paths
+from journal._backends.lmdb import paths
 from tests.faults.crash.scenarios import AFTER, BEFORE, Setup, first_key
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace

@@ -8,7 +8,7 @@ from typing import Any
 import lmdb
 import pytest
 
-from journal._storage.lmdb.environment import READERS_MAX
+from journal._backends.lmdb.environment import READERS_MAX
 from journal._support.sizes import MAP_BYTES_MIN
 from journal.errors import JournalBusyError, JournalClosedError
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, lmdb_of

@@ -20,7 +20,7 @@ import pytest
 
 import journal
 from journal import Committed, EffectUnresolvedError
-from journal._storage.lmdb.reader import Snapshot
+from journal._backends.lmdb.reader import Snapshot
 from journal.errors import EffectInFlightError, JournalBusyError
 from tests.faults.crash.support.injection import PauseInjector, instrument_commits
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, key_of, key_text
@@ -405,7 +405,7 @@ def test_open_times_out_if_the_first_opener_is_suspended(processes: Processes, w
 
 def open_close_and_suspend(workspace: Workspace, occurrence: int) -> int:
     """Open and close the journal, suspending at the given executed line. Return the number of lines executed."""
-    package = str(pathlib.Path(journal.__file__).parent / "_storage")
+    package = str(pathlib.Path(journal.__file__).parent / "_backends")
     pauser = PauseInjector("a line", occurrence)
 
     def trace(frame: FrameType, event: str, argument: object) -> Any:

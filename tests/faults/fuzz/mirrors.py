@@ -16,9 +16,9 @@ from zlib import crc32
 import msgspec
 
 import journal
-from journal._storage.lmdb.format import CONTENT, with_checksum
-from journal._storage.lmdb.mirror import writer
-from journal._storage.lmdb.mirror.format import FILE_NAMES, HEADER_BYTES, MARK_BYTES, Mark
+from journal._backends.lmdb.format import CONTENT, with_checksum
+from journal._backends.lmdb.mirror import writer
+from journal._backends.lmdb.mirror.format import FILE_NAMES, HEADER_BYTES, MARK_BYTES, Mark
 from journal._store import MIRROR_KEY
 from tests.faults.fuzz.pages import DATA_BYTES_MAX
 from tests.support.cli import run

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import journal
-from journal._storage.lmdb.mirror.format import read_last_mark
+from journal._backends.lmdb.mirror.format import read_last_mark
 from tests.faults.mirror import crash_points, service, tenants
 from tests.faults.mirror.service import POLL_SECONDS, STREAM
 from tests.faults.mirror.site import PROCESSES, Site

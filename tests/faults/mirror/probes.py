@@ -3,8 +3,8 @@
 from typing import Any
 from unittest import mock
 
-from journal._storage.lmdb.mirror import writer
-from journal._storage.lmdb.mirror.format import HEADER_BYTES, Frame, Mark, MirrorFiles
+from journal._backends.lmdb.mirror import writer
+from journal._backends.lmdb.mirror.format import HEADER_BYTES, Frame, Mark, MirrorFiles
 from tests.faults.mirror import crash_points
 from tests.faults.mirror.site import Site
 

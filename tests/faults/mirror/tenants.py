@@ -3,8 +3,8 @@
 from zlib import crc32
 
 from journal import Committed, Journal
-from journal._core.consumers.progress import deferred
-from journal._core.log.cursors import read_row
+from journal._consumers.progress import deferred
+from journal._log.cursors import read_row
 from tests.faults.mirror.site import Site
 from tests.faults.webhooks.service import requests_of
 from tests.support.lines import append_line, read_lines

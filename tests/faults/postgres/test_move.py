@@ -16,10 +16,10 @@ from unittest import mock
 import pytest
 
 import journal
+from journal._backends import transfer
+from journal._backends.lmdb import endpoint
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
-from journal._storage import transfer
-from journal._storage.lmdb import endpoint
 from journal._store import IDENTITIES, Pending, Write, digest, identity_key
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql
@@ -79,7 +79,7 @@ def move_until_killed(source: str, target: str, writes: int, first_step: str | N
 
     If `first_step` is given, the writes before that step do not count.
     """
-    from journal._storage.postgres.endpoint import PostgresEndpoint
+    from journal._backends.postgres.endpoint import PostgresEndpoint
 
     counter = itertools.count()
 
@@ -188,7 +188,7 @@ def test_move_cannot_activate_a_copy_whose_source_another_move_has_unsealed(new_
 @pytest.mark.parametrize("new_locations", ["postgres-to-postgres"], indirect=True)
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_move_does_not_resume_one_that_has_been_undone_since_it_looked(new_pair: Any) -> None:
-    from journal._storage.postgres.endpoint import PostgresEndpoint
+    from journal._backends.postgres.endpoint import PostgresEndpoint
 
     def receive_after_another_move(*args: Any, **kwargs: Any) -> Any:
         patch.stop()

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, Intent, Journal
-from journal._core.consumers.events.unfinished_effects import RetriedEffects
+from journal._consumers.events.unfinished_effects import RetriedEffects
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from recovery.halts import Halts

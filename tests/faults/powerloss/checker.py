@@ -18,9 +18,9 @@ import lmdb
 import msgspec
 
 import journal
+from journal._backends.lmdb import format as layout, pages, paths
 from journal._codec.keys import decode_key
 from journal._format.records import CursorRow, OperationRecord, StepRecord, StoredEffectEvent
-from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.commands import separated_commands
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers

@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, JournalError, NotPerformed, Uncertain
-from journal._core.removal import pruning
+from journal._retention import pruning
 from journal.errors import EffectPrunedError
 from tests.support.stubs import START, Boom, Stub
 

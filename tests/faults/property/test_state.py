@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, example, given, settings, strategies as st
 
 import journal
 from journal import Journal, Reducer
-from journal._core.log import snapshots
-from journal._core.log.streams import read_epoch
+from journal._log import snapshots
+from journal._log.streams import read_epoch
 from journal._runtime import state_cache
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError
 from tests.support.rows import snapshot_of

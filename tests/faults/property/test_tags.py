@@ -20,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 import journal
 from journal import Journal, Tag, Transaction
-from journal._core.log.tags import building
+from journal._log.tags import building
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCompactionError
 from tests.support.stubs import RecordingLogger

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from journal._core.effects import endings, ledger, outcomes
+from journal._effects import endings, ledger, outcomes
 from tests.faults.refusals.histories import VIOLATIONS, Result, Runner, explore
 from tests.faults.refusals.shop import ROUTES
 from tests.support.processes import Processes

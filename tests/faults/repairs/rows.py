@@ -1,10 +1,10 @@
 """Compares what a consumer with several workers has stored with the model."""
 
 from journal import Journal
-from journal._core.consumers.progress import deferred
-from journal._core.log.cursors import read_row
+from journal._consumers.progress import deferred
 from journal._format.records import CursorRow
 from journal._format.tables import DEFERRED_EVENTS
+from journal._log.cursors import read_row
 from tests.faults.repairs.model import Model, ViolationError
 from tests.faults.repairs.service import CONSUMER
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from journal._core.consumers.progress import delays
-from journal._core.consumers.repairs import answers
-from journal._core.removal import compaction
+from journal._consumers.progress import delays
+from journal._consumers.repairs import answers
+from journal._retention import compaction
 from recovery.scheduling.groups import Groups
 from tests.faults.repairs.histories import SITUATIONS, Service, run_history
 from tests.faults.repairs.model import ViolationError

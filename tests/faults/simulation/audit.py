@@ -12,7 +12,6 @@ import msgspec
 
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
-from journal._core.log.snapshots import StaleStateError
 from journal._core.requests import CursorChangedError
 from journal._format.records import (
     ACCEPTED,
@@ -29,6 +28,7 @@ from journal._format.records import (
     StepRecord,
     StoredEffectEvent,
 )
+from journal._log.snapshots import StaleStateError
 from journal._runtime.singleflight import current_scope
 from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
 from tests.faults.simulation.scheduler import SECOND

@@ -7,22 +7,22 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._core.commands import CommandCall
-from journal._core.consumers.concurrent import attempts
-from journal._core.consumers.concurrent.attempts import Attempts
-from journal._core.consumers.concurrent.feed import Feed
-from journal._core.consumers.concurrent.saver import Saver
-from journal._core.consumers.consume import EffectConsumer
-from journal._core.consumers.progress import deferred
-from journal._core.consumers.project import ReadModelConsumer
-from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
-from journal._core.effects.calls import EffectCall, Progress
-from journal._core.effects.restore import lost_attempts
-from journal._core.log import restores
+from journal._backends import gaps
+from journal._commands import CommandCall
+from journal._consumers.concurrent import attempts
+from journal._consumers.concurrent.attempts import Attempts
+from journal._consumers.concurrent.feed import Feed
+from journal._consumers.concurrent.saver import Saver
+from journal._consumers.consume import EffectConsumer
+from journal._consumers.progress import deferred
+from journal._consumers.project import ReadModelConsumer
 from journal._core.requests import Acquire, Run
+from journal._effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
+from journal._effects.after_restore import lost_attempts
+from journal._effects.calls import EffectCall, Progress
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._format.tables import DEFERRED_EVENTS
-from journal._storage import gaps
+from journal._log import restores
 from journal._store import STREAMS, Write
 from recovery import Verdict
 from recovery.halts import Halts

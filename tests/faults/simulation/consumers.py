@@ -8,9 +8,9 @@ from typing import Any, Final
 from zlib import crc32
 
 from journal import Committed, Intent, Retry
-from journal._core.consumers.progress.failures import FatalError
-from journal._core.log.cursors import read_cursor
+from journal._consumers.progress.failures import FatalError
 from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
+from journal._log.cursors import read_cursor
 from journal._store import Row
 from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.effects import STREAMS, EffectSimulation

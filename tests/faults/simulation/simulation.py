@@ -13,10 +13,10 @@ from typing import Any, Final
 from greenlet import getcurrent
 
 import journal
-from journal._core.effects.ledger import record_of
+from journal._backends.gaps import decide_gap
+from journal._backends.memory import MemoryStore
+from journal._effects.ledger import record_of
 from journal._format.records import RestoredRow, StoredEffectEvent
-from journal._storage.gaps import decide_gap
-from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime

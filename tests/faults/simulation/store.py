@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from journal._backends.memory import MemoryStore
 from journal._format.records import GapRecord, LogRecord
-from journal._storage.memory import MemoryStore
 
 
 class RestoredStore(MemoryStore):

@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final
 
 from journal._codec.keys import decode_key
-from journal._core.consumers.progress import deferred
-from journal._core.consumers.repairs.cursor_actions import read_actions
-from journal._core.log.cursors import read_row
+from journal._consumers.progress import deferred
+from journal._consumers.repairs.cursor_actions import read_actions
 from journal._format.records import INTENT, CursorRow, FailedRow, OperationRecord, StoredEffectEvent
 from journal._format.tables import DEFERRED_EVENTS
+from journal._log.cursors import read_row
 from journal._store import Row
 from tests.faults.simulation.audit import SETTLED, is_open
 

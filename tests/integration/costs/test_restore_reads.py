@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, _store
-from journal._storage.lmdb.reader import Snapshot
+from journal._backends.lmdb.reader import Snapshot
 from journal.testing import ManualClock
 from tests.support.restores import Placed
 from tests.support.stubs import Stub

@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent
-from journal._core.effects import ledger
+from journal._effects import ledger
 from journal.admin import Admin
 from tests.integration.costs.calls import opened, receipt
 from tests.support.payouts import Payouts

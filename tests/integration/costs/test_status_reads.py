@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.store import LmdbStore
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import mounted

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, NotPerformed, Retry, RetryAfter
-from journal.admin._reports import waiting
+from journal._operator.reports import waiting
 from journal.testing import ManualClock
 from tests.support.stubs import raising
 from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants

@@ -116,7 +116,7 @@ def test_reader_leaves_events_to_the_service(
 def test_idle_service_takes_held_events_in_order(
     open_service: OpenService, postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._storage.postgres.owners.HEARTBEAT_SECONDS", 0.05)
+    monkeypatch.setattr("journal._backends.postgres.owners.HEARTBEAT_SECONDS", 0.05)
     with journal.open(postgres_url) as reader, open_service(authorize=no_debt):
         events = reader.follow(after=0)
         for amounts in (range(300), range(300, 310)):

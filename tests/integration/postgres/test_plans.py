@@ -76,7 +76,7 @@ class Meter:
 @pytest.fixture
 def cluster(new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """Return a server with an empty journal, which nothing reads or analyzes in the background."""
-    monkeypatch.setattr("journal._storage.postgres.owners.HEARTBEAT_SECONDS", 3_600)
+    monkeypatch.setattr("journal._backends.postgres.owners.HEARTBEAT_SECONDS", 3_600)
     cluster = new_cluster(autovacuum="off")
     journal.open(cluster.url).close()
     return cluster

@@ -11,7 +11,7 @@ from playwright.sync_api import Page, expect
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal._core.consumers.repairs import cursor_actions
+from journal._consumers.repairs import cursor_actions
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.store import LmdbStore
 from tests.support.golden import GOLDEN
 from tests.support.lmdb_files import OpenStore
 

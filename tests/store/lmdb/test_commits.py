@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 import journal
+from journal._backends.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
+from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
-from journal._storage.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
-from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
     CURSORS,
     STEPS,

@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal._storage.lmdb import environment, reader
-from journal._storage.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
+from journal._backends.lmdb import environment, reader
+from journal._backends.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
 from journal._store import CURSOR_ACTIONS, META
 from journal.admin import Admin
 from journal.errors import CorruptRecordError

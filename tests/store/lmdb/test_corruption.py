@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 import journal
-from journal._codec.keys import encode_key
-from journal._format.tables import TAG_RESETS
-from journal._storage.lmdb import (
+from journal._backends.lmdb import (
     environment,
     pages,
     reader,
     store as store_module,
     verify,
 )
-from journal._storage.lmdb.format import HEADER_KEY, LOG, OWNERS, RANGES, TABLES, log_key, with_checksum
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.format import HEADER_KEY, LOG, OWNERS, RANGES, TABLES, log_key, with_checksum
+from journal._backends.lmdb.store import LmdbStore
+from journal._codec.keys import encode_key
+from journal._format.tables import TAG_RESETS
 from journal._store import (
     EFFECTS,
     INDEX_TABLES,

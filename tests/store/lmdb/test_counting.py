@@ -11,7 +11,7 @@ from tests.support.rows import commit
 
 @pytest.mark.parametrize("count", [0, 3, 4, 11, 12, 13])
 def test_count_is_exact_wherever_a_page_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    monkeypatch.setattr("journal._storage.lmdb.store._COUNTED_ROWS", 4)
+    monkeypatch.setattr("journal._backends.lmdb.store._COUNTED_ROWS", 4)
     prefixes = [META + b"x", META + b"y"]
 
     with journal.open(tmp_path) as j:

@@ -11,9 +11,9 @@ from types import ModuleType
 import pytest
 
 import journal
-from journal._storage.lmdb import backup, environment, paths, store as store_module, vacuum
-from journal._storage.lmdb.format import OWNERS
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb import backup, environment, paths, store as store_module, vacuum
+from journal._backends.lmdb.format import OWNERS
+from journal._backends.lmdb.store import LmdbStore
 from journal._store import (
     CURSORS,
     Receipt,

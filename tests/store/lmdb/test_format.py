@@ -8,6 +8,7 @@ from typing import get_args
 import pytest
 
 import journal
+from journal._backends.lmdb.format import HEADER_KEY, LINK, decode_value, log_key, with_checksum
 from journal._format.chain import chain
 from journal._format.records import (
     CONTENT_FIELDS,
@@ -17,7 +18,6 @@ from journal._format.records import (
     SubmissionRecord,
     is_erased,
 )
-from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_value, log_key, with_checksum
 from journal._store import (
     digest,
     encode,

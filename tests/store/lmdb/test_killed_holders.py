@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.store import LmdbStore
 from journal._store import Receipt
 from tests.support.lmdb_files import OpenStore, commit, in_child, step
 
@@ -16,7 +16,7 @@ needs_semaphores = pytest.mark.not_on("linux", "win32", reason="LMDB does not us
 
 DIE_IN_TRANSACTION = """
 import os, signal, sys, journal
-from journal._storage.lmdb.headroom import Headroom
+from journal._backends.lmdb.headroom import Headroom
 
 Headroom.admit = lambda *_: os.kill(os.getpid(), getattr(signal, "SIGKILL", 77))
 journal.open(sys.argv[1]).append("s", 1, op_id="lost")

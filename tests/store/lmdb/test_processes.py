@@ -14,9 +14,9 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal._storage.lmdb import environment, locking, owners, paths, vacuum
-from journal._storage.lmdb.format import OWNERS
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb import environment, locking, owners, paths, vacuum
+from journal._backends.lmdb.format import OWNERS
+from journal._backends.lmdb.store import LmdbStore
 from journal._store import (
     Receipt,
 )

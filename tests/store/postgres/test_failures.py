@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Intent, Uncertain
-from journal._core.effects import endings
+from journal._effects import endings
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from tests.support.postgres import sql
 from tests.support.races import Races

@@ -13,7 +13,7 @@ import pytest
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
 from journal._codec.keys import encode_key
-from journal._core.effects.late_records import commit_decision
+from journal._effects.late_records import commit_decision
 from journal._format.chain import chain, first_link
 from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
 from journal._runtime.handle import import_postgres

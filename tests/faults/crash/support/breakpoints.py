@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from journal._storage.lmdb.store import LmdbStore
+from journal._backends.lmdb.store import LmdbStore
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.faults.crash.support.service import Workspace
 from tests.support.processes import KILLED, Processes, receive_from_parent, send_to_parent

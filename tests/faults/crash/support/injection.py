@@ -15,11 +15,11 @@ from types import FrameType
 from typing import Any
 
 import journal
+from journal._backends.lmdb import vacuum, verify
+from journal._backends.lmdb.environment import Environment
+from journal._backends.lmdb.reader import Snapshot
+from journal._backends.lmdb.store import LmdbStore
 from journal._runtime.group_commit import GroupCommit
-from journal._storage.lmdb import vacuum, verify
-from journal._storage.lmdb.environment import Environment
-from journal._storage.lmdb.reader import Snapshot
-from journal._storage.lmdb.store import LmdbStore
 from journal.testing.instrumentation import watch_steps
 from tests.faults.crash.support.service import Delivery, Workspace
 from tests.support.async_adapter import AsyncFacade

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 import journal
-from journal._storage.lmdb.endpoint import open_mirror_control
-from journal._storage.lmdb.mirror.format import MirrorFiles
+from journal._backends.lmdb.endpoint import open_mirror_control
+from journal._backends.lmdb.mirror.format import MirrorFiles
 from journal._store import MIRROR_KEY
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from tests.faults.powerloss.checker import Expectations, missing_writes

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from journal._core.effects import handlers, ledger
-from journal._core.timers import cron, firing, permission, setting
-from journal._core.timers.firing import Firing
+from journal._effects import handlers, ledger
+from journal._timers import cron, firing, permission, setting
+from journal._timers.firing import Firing
 from recovery.settler import Settler
 from tests.faults.simulation.bugs import Bug
 

@@ -13,12 +13,12 @@ import msgspec
 import structlog
 
 from journal import Committed, Refused, SequenceConflictError
-from journal._core.commands import _RejectedError
-from journal._core.log.cursors import read_cursor
-from journal._core.timers.firing import _OutdatedError
+from journal._audit.log_writer import EventLog
+from journal._commands import _RejectedError
 from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
-from journal._runtime.logs import EventLog
+from journal._log.cursors import read_cursor
 from journal._store import Receipt, Row
+from journal._timers.firing import _OutdatedError
 from journal.admin import Admin
 from journal.errors import EffectConflictError, InvalidOperationError
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX

@@ -1,0 +1,230 @@
+"""Reading a service's log files, for an audit or after a restore. Their content is not trusted."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, get_args
+
+import msgspec
+
+from journal._audit.log_files import read_file
+from journal._audit.log_lines import Fields, find_line, has_several_events
+from journal._audit.log_writer import EFFECT_EVENTS, notes_crash
+from journal._effects.ledger import idempotency_keys
+from journal._format.records import KINDS, StoredEffectEvent
+from journal.errors import UnresolvedReason
+
+EVENTS: Final = {
+    "operation": "operation_committed",
+    "durability/step": "step_recorded",
+    "compaction": "stream_compacted",
+    "reset": "stream_reset",
+    "replica": "replica_bound",
+    "tags": "tags_changed",
+    "durability/submission": "submission_recorded",  # only in the logs of 1.0.0rc6
+    **{phase.name.lower(): event for phase, (_, event) in EFFECT_EVENTS.items()},
+}
+"""The log event for each kind of record, and for each phase of an effect."""
+ACKNOWLEDGE_LOST: Final = "acknowledge_lost"
+"""The action in the line for each missing effect that an operator has acknowledged."""
+ACTIONS_WITH_HEAD: Final = (ACKNOWLEDGE_LOST, "erase", "pause_consumer", "cancel_timer")
+"""These may append no record. Their lines have the journal's `head`, to tell whether a backup is older."""
+_COMMIT_EVENTS: Final = set(EVENTS.values())
+REFERRING_EVENTS: Final[dict[str, tuple[str, ...]]] = {
+    "effect_reused": ("key",),
+    "effect_overtaken": ("key", "attempt"),
+    "recovery_stopped": ("stream", "op_id"),
+    "cursor_action": (),
+}
+"""The other events that always have a record's position, with the fields of that record that they always have too.
+
+A field that the library writes only sometimes cannot be told from one that the application has bound.
+"""
+_READ_EVENTS: Final = {*_COMMIT_EVENTS, *REFERRING_EVENTS, "operator_action"}
+_WARNING_EVENTS: Final = {event for level, event in EFFECT_EVENTS.values() if level == "warning"}
+_KINDS: Final = set(KINDS.values())
+_POSITION_LIMIT: Final = 2**63
+"""Neither the journal nor SQLite stores larger integers."""
+
+
+class JoinedLinesError(ValueError):
+    """Raised when one line of a file has several log events."""
+
+
+class Line(msgspec.Struct, frozen=True):
+    """A parsed log line.
+
+    Attributes:
+        event: Empty if the line refers to a record but does not report its commit.
+        fields: They include any that the application has bound. Their types depend on the log format, and `key` is the
+            text of the key.
+    """
+
+    position: int
+    path: str
+    number: int
+    event: str
+    fields: Fields
+
+    @property
+    def is_acknowledgement(self) -> bool:
+        """Whether it reports that an operator has acknowledged a missing effect."""
+        return self.fields.get("event") == "operator_action" and self.fields.get("action") == ACKNOWLEDGE_LOST
+
+    @property
+    def is_about_effect(self) -> bool:
+        """Whether it reports a change to the effect in its `key`."""
+        return self.event.startswith("effect_") or self.is_acknowledgement
+
+
+def read_lines(
+    files: Iterable[str | os.PathLike[str]],
+    journal_id: str,
+    warn: Callable[[str], None],
+    on_progress: Callable[[Path, int], None] = lambda *_: None,
+) -> Iterator[Line]:
+    """Yield the lines that refer to the journal's records or report an action, in the order of the files.
+
+    An error can follow the last line, so act only after the iteration has ended. The line of an effect's commit has a
+    `key` of type `str`. `on_progress` takes the current file and the bytes read from it. `warn` takes a message
+    for each file that ends within a line, as after a crash. That line is skipped.
+
+    Raises:
+        ValueError: A file or one of the journal's lines cannot be read, a line has several events or a changed key,
+            or a file has only other lines.
+    """
+    paths = [Path(file) for file in files]
+    for path in paths:
+        yield from _checked_lines(path, journal_id, warn, partial(on_progress, path))
+
+
+def _checked_lines(
+    path: Path, journal_id: str, warn: Callable[[str], None], on_progress: Callable[[int], None]
+) -> Iterator[Line]:
+    number, is_related = 0, False
+    for number, text in read_file(path, on_progress):
+        is_related = is_related or journal_id in text
+        try:
+            where = (journal_id, str(path), number)
+            if line := parse_line(text, *where) or _parse_operator_action(text, *where):
+                _check_complete(line)
+        except JoinedLinesError:
+            raise ValueError(
+                f"line {number} of {path} has several log events; "
+                "pass the original logs, or put each event on its own line"
+            ) from None
+        except (LookupError, ValueError, RecursionError):
+            if text.endswith("\n"):
+                raise ValueError(
+                    f"cannot read line {number} of {path}: it is incomplete or has an unsupported format; "
+                    "check any effect that it names with the provider, then repair or delete the line"
+                ) from None
+            line = None
+        if line:
+            _check_key(line)
+            yield line
+        elif not text.endswith("\n"):  # The cut may have removed the journal's ID.
+            warn(f"the last line of {path} is cut off; check any effect that it names with the provider")
+    if number and not is_related:
+        raise ValueError(
+            f"{path} has no lines of journal {journal_id}; omit the file only if its process did not use this journal"
+        )
+
+
+def _check_complete(line: Line) -> None:
+    """Raise if a commit's line was cut, which could change its key or hide the next line. `kind` is written last."""
+    fields = line.fields
+    lacks_key = line.is_about_effect and not isinstance(fields["key"], str)
+    if lacks_key or (line.event and str(fields["kind"]) not in _KINDS):
+        raise ValueError(line.event)
+    if fields.get("action") == "cancel_timer":
+        str(fields.get("stream")).encode()  # The stream will be looked up, and no real name has a lone surrogate.
+
+
+def _check_key(line: Line) -> None:
+    if has_changed_key(line):
+        raise ValueError(
+            f"the key in line {line.number} of {line.path} does not match its effect_digest, so one of them was quoted "
+            "or masked, as in a CSV export; pass the original logs, or restore the line's original text"
+        )
+
+
+def has_changed_key(line: Line) -> bool:
+    """Return whether an intent's key contradicts its `effect_digest`. A line without a digest cannot be checked."""
+    fields = line.fields
+    if line.event != EVENTS["intent"] or fields.get("effect_digest") is None:
+        return False
+    return fields["effect_digest"] not in idempotency_keys(fields["journal_id"], str(fields.get("key")))
+
+
+def _parse_operator_action(text: str, journal_id: str, path: str, number: int) -> Line | None:
+    """Return the line of an action that refers to no record. Its position is the journal's head if it has one, or 0."""
+    names_action = "operator_action" in text or "cursor_action" in text
+    if journal_id not in text or not names_action:
+        return None
+    fields = _only_event(text, journal_id)
+    has_head = fields.get("event") == "operator_action" and fields.get("action") in ACTIONS_WITH_HEAD
+    is_on_consumer = fields.get("event") == "cursor_action" and fields.get("action") in ("pause", "resume", "delete")
+    if not (has_head or is_on_consumer) or fields["journal_id"] != journal_id:
+        return None
+    head = int(str(fields["head"])) if has_head else 0
+    return Line(position=min(head, _POSITION_LIMIT - 1), path=path, number=number, event="", fields=fields)
+
+
+def is_warning(event: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether the line of a commit is logged even if info events are not."""
+    return event in _WARNING_EVENTS and not notes_crash(event, fields)
+
+
+def shows_info_level(line: Line) -> bool:
+    """Return whether a line proves that info events were logged."""
+    return bool(line.event) and line.event not in _WARNING_EVENTS
+
+
+def parse_line(text: str, journal_id: str, path: str, number: int) -> Line | None:
+    """Return a line if it refers to a journal record. Raise `LookupError` or `ValueError` if it is unreadable."""
+    if journal_id not in text or "journal_id" not in text:
+        return None
+    if "position" not in text and not any(event in text for event in _COMMIT_EVENTS):
+        return None  # It is about no record. The application may have logged the ID itself.
+    fields = _only_event(text, journal_id)
+    event = fields["event"]
+    if fields.get("effect_digest") and event not in _COMMIT_EVENTS:
+        raise ValueError(event)  # Other text has run into the name of an intent's event.
+    reports_commit = _reports_commit(fields)
+    refers_to_record = event in REFERRING_EVENTS and "position" in fields
+    is_foreign = fields["journal_id"] != journal_id
+    lacks_last_field = reports_commit and str(fields.get("kind")) not in _KINDS
+    if is_foreign and lacks_last_field:
+        raise ValueError(event)  # Another journal's torn line hides the text that has this journal's ID.
+    if is_foreign or not (reports_commit or refers_to_record):
+        return None
+    position = int(str(fields["position"]))
+    if abs(position) >= _POSITION_LIMIT:
+        raise ValueError(position)
+    return Line(position=position, path=path, number=number, event=event if reports_commit else "", fields=fields)
+
+
+def _only_event(text: str, journal_id: str) -> Fields:
+    """Return the fields of the library's event in a line. Raise `JoinedLinesError` if it has several."""
+    if text.count("journal_id") > 1 and has_several_events(text):
+        raise JoinedLinesError
+    fields = find_line(text, _READ_EVENTS)
+    has_malformed_id = bool(fields) and len(str(fields["journal_id"])) != len(journal_id)
+    if has_malformed_id and any(event in text for event in _READ_EVENTS):
+        raise ValueError(fields["journal_id"])  # It is not another journal's ID. A torn line has run into this one.
+    return fields
+
+
+def _reports_commit(fields: Fields) -> bool:
+    """Return whether a line reports a record's commit, or is what remains of such a line."""
+    event = fields["event"]
+    if event != EVENTS["released"] or fields.get("kind") == KINDS[StoredEffectEvent]:
+        return event in _COMMIT_EVENTS
+    # A failed lookup logs this event too, but writes no record. Its line has `attempt` only if the application bound
+    # it.
+    has_whole_reason = fields.get("reason") in get_args(UnresolvedReason)
+    return "attempt" in fields and not has_whole_reason

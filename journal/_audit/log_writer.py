@@ -1,0 +1,265 @@
+"""Structured log events. They are emitted after the commit, in the caller's thread, and hold no payloads or proofs."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import logging
+from collections.abc import Callable, Mapping, MutableMapping
+from functools import lru_cache
+from types import FunctionType
+from typing import Any, Final
+
+from journal._audit.log_lines import UNTRUSTED_FIELDS, format_fields, format_untrusted, key_fields
+from journal._codec.keys import encode_key, encoded_key_text
+from journal._effects.after_restore.changes import digest_of
+from journal._effects.ledger import OWNER_DEAD, idempotency_key
+from journal._format.records import (
+    ACCEPTED,
+    INTENT,
+    CompactionRecord,
+    LogRecord,
+    OperationRecord,
+    Phase,
+    ReplicaRecord,
+    ResetRecord,
+    StepRecord,
+    StoredEffectEvent,
+    TagsRecord,
+    kind_of,
+)
+from journal._log.metadata import decode_metadata, trace_ids
+from journal._log.streams import shown_name
+from journal._store import Receipt, Write
+from journal._support.imports import import_late
+from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
+
+_LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+_STANDARD: Final = (logging.Logger, logging.LoggerAdapter)
+_CACHED_KEYS_MAX: Final = 256
+"""A key is logged before and after its effect, so the cache only needs room for the effects that run at once."""
+
+EFFECT_EVENTS: Final = {
+    Phase.INTENT: ("info", "effect_intended"),
+    Phase.ACCEPTED: ("info", "effect_accepted"),
+    Phase.UNCERTAIN: ("warning", "effect_uncertain"),
+    Phase.FAILED: ("warning", "effect_failed"),
+    Phase.RELEASED: ("warning", "effect_unresolved"),
+    Phase.CLEARED: ("info", "effect_cleared"),
+    Phase.LATE: ("warning", "effect_reported_late"),
+}
+
+
+class EventLog:
+    """The log of one handle. Exceptions from the logger are ignored, so that they cannot fail or repeat an effect."""
+
+    def __init__(self, logger: Any, journal_id: str, *, is_durable: bool = False) -> None:
+        self._must_check_setup = is_durable and logger is None
+        logger = logging.getLogger("journal") if logger is None else logger
+        self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, _STANDARD) else bool
+        self._logger = structured(logger)
+        self._journal_id = journal_id
+        self.secret: bytes | None = None  # Without it, the lines have no `content_digest`.
+
+    def emit(self, level: str, event: str, **fields: Any) -> None:
+        """Log an event, omitting fields that are `None`."""
+        self._write(level, event, {"journal_id": self._journal_id}, fields)
+
+    def _write(self, level: str, event: str, line: dict[str, Any], fields: Mapping[str, Any]) -> None:
+        """Add the logged form of `fields` to the start of a line, and log it. A `key` may be encoded."""
+        if not self.is_enabled(_LEVELS[level]):
+            return
+        try:
+            for name, value in fields.items():
+                if value is not None:
+                    line[name] = format_untrusted(name, value) if name in UNTRUSTED_FIELDS else value
+            if "key" in line:
+                key = line["key"]
+                line |= _key_fields(key if type(key) is bytes else encode_key(key))
+            if "kind" in line:
+                line["kind"] = line.pop("kind")  # It stays last, so that a line without it is known to be cut.
+            getattr(self._logger, level)(event, **line)
+        except Exception:  # noqa: BLE001 - see the docstring of the class
+            return
+
+    def committed(
+        self, receipt: Receipt, seconds: float | None, ids_of: Callable[[bytes], Mapping[str, str]] = lambda _: {}
+    ) -> None:
+        """Log the records of a write. `seconds` is the duration of the callback that led to it.
+
+        `ids_of` returns the trace IDs for the encoded key of an effect or step.
+        """
+        records = receipt.write.records
+        # This waits for a write, because a service may configure its logging after it has opened the journal.
+        if self._must_check_setup and records:
+            self._must_check_setup = False
+            self._warn_if_structlog_is_bypassed()
+        if not self.is_enabled(logging.INFO):
+            for record in records:
+                if type(record) is StoredEffectEvent and record.phase is not INTENT and record.phase is not ACCEPTED:
+                    break
+            else:
+                return
+        sequences = iter(receipt.sequences)
+        for position, record in enumerate(records, receipt.position):
+            if type(record) is StoredEffectEvent:
+                level, event = EFFECT_EVENTS[record.phase]
+                fields = self._effect_fields(record, seconds, ids_of(record.key))
+            elif type(record) is OperationRecord:
+                level, event = "info", "operation_committed"
+                fields = _operation_fields(record, next(sequences), receipt.write)
+            elif type(record) is StepRecord:
+                level, event = "info", "step_recorded"
+                fields = {"key": record.key, "elapsed_ms": milliseconds(seconds), **ids_of(record.key)}
+            else:
+                level, event, fields = _describe(record)
+            if level == "warning" and notes_crash(event, fields):
+                level = "info"
+            if self.secret is not None:
+                fields["content_digest"] = digest_of(self.secret, record)
+            fields["kind"] = kind_of(record)
+            self._write(level, event, {"journal_id": self._journal_id, "position": position}, fields)
+
+    def _warn_if_structlog_is_bypassed(self) -> None:
+        """Warn if the lines are dropped in a program that has configured structlog, and probably expects them there."""
+        if import_structlog().is_configured() and _drops_info():
+            reason = (
+                "the standard logger 'journal' drops INFO lines, which audits and restores need; "
+                "pass logger=structlog.get_logger(), or call logging.basicConfig(level=logging.INFO)"
+            )
+            self.emit("warning", "logs_dropped", reason=reason)
+
+    def _effect_fields(
+        self, record: StoredEffectEvent, seconds: float | None, ids: Mapping[str, str]
+    ) -> dict[str, Any]:
+        fields = {
+            "key": record.key,
+            "attempt": record.attempts,
+            "via": record.via and record.via.label,
+            "reason": record.reason,
+            "error": record.error,
+            "elapsed_ms": None if record.phase is INTENT else milliseconds(seconds),
+            **ids,
+        }
+        if record.phase is INTENT:
+            # A restore checks the key against it. Applications often bind or mask the name `idempotency_key`.
+            fields["effect_digest"] = idempotency_key(self._journal_id, record.key)
+        return fields
+
+    def failed(self, error: BaseException) -> None:
+        """Log an exception if it is a storage failure."""
+        if isinstance(error, CorruptRecordError) and error.advice is None:
+            self.emit("error", "record_corrupt", position=error.position, key=error.key, reason=error.reason)
+        elif isinstance(error, CommitFailedError):
+            self.emit("error", "commit_failed", reason=error.reason)
+        elif isinstance(error, JournalUnavailableError):
+            # Only its mirror can make a local journal unavailable once it is open.
+            event = "connection_failed" if error.path.startswith("postgresql://") else "mirror_failed"
+            self.emit("error", event, reason=error.reason)
+
+
+def notes_crash(event: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether a record's line only notes a crash. It is no warning, because recovery usually settles that."""
+    return event == "effect_unresolved" and fields.get("reason") == OWNER_DEAD
+
+
+def milliseconds(seconds: float | None) -> float | None:
+    """Return the value of an `elapsed_ms` field."""
+    return None if seconds is None else round(seconds * 1_000_000) / 1_000
+
+
+@lru_cache(_CACHED_KEYS_MAX)
+def _key_fields(encoded_key: bytes) -> Mapping[str, str]:
+    return key_fields(encoded_key_text(encoded_key))
+
+
+def _operation_fields(record: OperationRecord, sequence: int, write: Write) -> dict[str, Any]:
+    """Return the fields of an event's line."""
+    fields = {"stream": record.stream, "sequence": sequence, "op_id": record.op_id, "actor": record.actor}
+    if record.metadata:
+        fields.update(trace_ids(decode_metadata(record.metadata)))
+    if write.via is not None:
+        fields["via"] = write.via
+    return fields
+
+
+def _describe(record: LogRecord) -> tuple[str, str, dict[str, Any]]:
+    """Return the level, event and fields of a line that depends only on its record."""
+    match record:
+        case CompactionRecord():
+            return "info", "stream_compacted", {"stream": shown_name(record.stream), "floor": record.floor}
+        case ResetRecord():
+            return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
+        case ReplicaRecord():
+            return "info", "replica_bound", {"stream": record.stream, "replica": record.replica, "actor": record.actor}
+        case TagsRecord():
+            return "info", "tags_changed", {"tags": list(record.tags), "state": record.state}
+    raise AssertionError(f"{type(record).__name__} is never appended")
+
+
+def _drops_info() -> bool:
+    """Return whether the default logger discards info events."""
+    logger = logging.getLogger("journal")
+    return not (logger.isEnabledFor(logging.INFO) and _has_info_handler(logger))
+
+
+def _has_info_handler(logger: logging.Logger) -> bool:
+    if any(handler.level <= logging.INFO for handler in logger.handlers):
+        return True
+    return logger.propagate and logger.parent is not None and _has_info_handler(logger.parent)
+
+
+def check_logger(logger: Any) -> None:
+    """Raise `TypeError` unless `logger` is `None`, is a standard logger, or has structlog's four methods."""
+    if logger is None or isinstance(logger, _STANDARD):
+        return
+    if logger is logging:
+        raise TypeError("logger must be a logger, not the module logging; pass logging.getLogger()")
+    if isinstance(logger, type) and isinstance(inspect.getattr_static(logger, "info", None), FunctionType):
+        raise TypeError(f"logger must be an instance, not the class {logger.__name__}; pass {logger.__name__}()")
+    missing = [level for level in _LEVELS if not callable(getattr(logger, level, None))]
+    if missing:
+        raise TypeError(f"logger must have the methods {', '.join(_LEVELS)}; {logger!r} has no {', '.join(missing)}")
+    for level in _LEVELS:
+        if not _accepts_events(getattr(logger, level)):
+            raise TypeError(
+                f"logger.{level} must accept (event, **fields) and must not be async; "
+                f"pass logging.getLogger() or structlog.get_logger() instead of {logger!r}"
+            )
+
+
+def _accepts_events(method: Callable[..., Any]) -> bool:
+    try:
+        with contextlib.suppress(ValueError):  # A method that is written in C may have no signature.
+            inspect.signature(method, follow_wrapped=False).bind("event", any_field=None)
+    except TypeError:
+        return False
+    return not inspect.iscoroutinefunction(method)
+
+
+def import_structlog() -> Any:
+    """Import structlog, which is slow to load. Never leave this to the first line, which a failed import would lose."""
+    return import_late("structlog")
+
+
+def structured(logger: Any) -> Any:
+    """Return a logger that accepts fields. A standard logger gets them in the message and as `extra`."""
+    logger = logging.getLogger("journal") if logger is None else logger
+    structlog = import_structlog()
+    if isinstance(logger, logging.Logger):
+        # `structlog.stdlib.BoundLogger` would copy the fields of each line twice more.
+        return structlog.BoundLogger(logger, [structlog.stdlib.filter_by_level, _render], {})
+    if isinstance(logger, logging.LoggerAdapter):
+        return structlog.BoundLogger(logger, [_render], {})
+    return logger
+
+
+def _render(_: Any, __: str, fields: MutableMapping[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
+    # Error trackers group records by their format string, so each event needs its own.
+    event = fields.pop("event")
+    message = (f"{event}%s", format_fields(fields))
+    if (factory := logging.getLogRecordFactory()) is not logging.LogRecord:
+        # `logging` refuses the whole line if `extra` has an attribute that the factory sets, such as `correlation_id`.
+        for name in vars(factory("journal", logging.INFO, "", 0, "", (), None)):
+            fields.pop(name, None)
+    return message, {"extra": fields}

@@ -1,0 +1,115 @@
+"""The journal's two rows about its mirror: the *setting*, and the mark of the last frame that it has committed.
+
+While these rows exist, the journal's header has at least `MIRROR_LEVEL`. That keeps out the releases that would write
+without the mirror.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._backends.lmdb import levels, paths
+from journal._backends.lmdb.format import CONTENT, is_valid
+from journal._backends.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
+from journal._backends.lmdb.reader import Snapshot
+from journal._format.records import MIRROR_LEVEL, MirrorRow
+from journal.errors import CorruptRecordError, JournalUnavailableError
+
+_MARK_KEY: Final = _store.MIRROR_KEY + b"-mark"
+_NO_POSITION: Final = _store.pack_u64(0)
+
+
+def exists(snapshot: Snapshot) -> bool:
+    """Return whether the journal has a running or stopped mirror. A corrupt key never turns the mirror off."""
+    if snapshot.txn.get(_store.MIRROR_KEY) is not None:
+        return True
+    level = levels.read(snapshot)
+    if level > MIRROR_LEVEL:
+        # This level says nothing about a mirror. Unlike `get`, a search raises if corruption may be hiding a row.
+        return bool(snapshot.search([_store.MIRROR_KEY, _MARK_KEY]))
+    return level == MIRROR_LEVEL
+
+
+def read(snapshot: Snapshot) -> MirrorRow | None:
+    """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
+    if not exists(snapshot):
+        return None
+    row = _store.Row(_store.MIRROR_KEY, 0, value=_read_content(snapshot, _store.MIRROR_KEY))
+    setting = _store.decode_row(row, MirrorRow)
+    if "\0" in setting.directory or "\0" in setting.journal:
+        raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")
+    return setting
+
+
+def read_mark(snapshot: Snapshot) -> Mark:
+    """Return the mark of the last frame that the journal has committed."""
+    return Mark.unpack(_read_content(snapshot, _MARK_KEY))
+
+
+def _read_content(snapshot: Snapshot, key: bytes) -> bytes:
+    value: bytes = snapshot.txn.get(key, b"")
+    if not is_valid(key, value):
+        advice = "move the journal aside, and restore it from its mirror or a backup"
+        raise CorruptRecordError(None, "the journal's row about its mirror is invalid", advice=advice)
+    return value[CONTENT]
+
+
+def save(snapshot: Snapshot, row: MirrorRow) -> None:
+    """Store the setting."""
+    snapshot.put(_store.MIRROR_KEY, _NO_POSITION + _store.encode(row))
+
+
+def save_mark(snapshot: Snapshot, mark: Mark) -> None:
+    """Store the mark of this transaction's frame. The frame cannot contain this row, which has its checksum."""
+    snapshot.put(_MARK_KEY, _NO_POSITION + mark.pack())
+
+
+def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
+    """Apply the changes of one or more frames, the last of which has `mark`."""
+    snapshot.put_rows(sorted(changes.items()))
+    save_mark(snapshot, mark)
+
+
+def forget(snapshot: Snapshot) -> None:
+    """Delete both rows, if they exist. If only the mirror kept earlier releases out, let them in again."""
+    snapshot.delete(_store.MIRROR_KEY)
+    snapshot.delete(_MARK_KEY)
+    if levels.read(snapshot) == MIRROR_LEVEL:
+        levels.save(snapshot, 0)
+
+
+def relocate(row: MirrorRow, *, journal: str, directory: str) -> MirrorRow:
+    """Return the setting with new paths. Refuse while an old path has its files, because the new one is then a copy."""
+    for old, new, name in (row.journal, journal, paths.DATA_FILE), (row.directory, directory, FILE_NAMES[0]):
+        if not is_same_path(old, new) and os.path.exists(os.path.join(old, name)):
+            advice = f"only if {new!r} is to replace it permanently, rename or unmount it, then retry"
+            raise JournalUnavailableError(journal, f"the original {old!r} still exists", advice=advice)
+    return replace(row, directory=os.path.realpath(directory), journal=os.path.realpath(journal))
+
+
+def is_same_path(one: str, other: str) -> bool:
+    """Return whether two paths lead to the same directory, which need not exist."""
+    return os.path.realpath(one) == os.path.realpath(other)
+
+
+def command(*words: str) -> str:
+    """Return a `journal store` command for a message."""
+    return f"`journal store {shlex.join(words)}`"
+
+
+def copy_advice(journal: str) -> str:
+    """Return the advice for a journal that cannot use its mirror because it may not be the original."""
+    return f"if this journal is a copy or comes from a snapshot, run {command('restore', '--mark', journal)}"
+
+
+def restore_advice(directory: str, journal: str, last: Mark) -> str:
+    """Return how to restore from a mirror. Only the operator can know whether it is up to date."""
+    restore = command("restore", directory, journal)
+    if is_stopped(directory):
+        return f"run {restore}, unless you have a backup or mirror from after {last.time}"
+    return f"run {restore}, and add --lossless only if the service wrote nothing after {last.time}"

@@ -1,0 +1,101 @@
+"""Inserts an outbox entry on the application's own connection. Database errors are those of its library."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, Final
+
+import psycopg
+from psycopg.pq import TransactionStatus
+from psycopg.rows import scalar_row
+
+from journal._backends.postgres.store import PostgresStore
+from journal._format.records import OutboxRow
+from journal._support import django_connections
+from journal._support.imports import is_instance
+
+_RESERVED_PARAMETERS: Final = {
+    "not_before": 0,
+    "handler": b"",
+    "label_names": [],
+    "label_values": [],
+    "trace": b"",
+    "root": 0,
+    "in_reaction": False,
+    "family": b"",
+}
+"""The SQL functions require these, for the reserved fields of `OutboxRow`."""
+
+
+def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
+    """Insert an entry with psycopg, SQLAlchemy or Django, and return its ID."""
+    sql, parameters = _statement(store, entry)
+    if isinstance(connection, psycopg.Connection):
+        _check("postgresql", _commits_at_once(connection), "use `with connection.transaction():`")
+        with psycopg.Cursor(connection, row_factory=scalar_row) as cursor:
+            return int(cursor.execute(sql, parameters, prepare=False).fetchall()[0])
+    if is_instance(connection, "sqlalchemy.orm", "Session", "scoped_session"):
+        connection = connection.connection()
+    if is_instance(connection, "sqlalchemy", "Connection"):
+        is_autocommit = getattr(connection.connection.dbapi_connection, "autocommit", False)
+        _check(connection.dialect.name, is_autocommit, "use an isolation level other than AUTOCOMMIT")
+        statement = sys.modules["sqlalchemy"].text(sql % {name: f":{name}" for name in parameters})
+        return int(connection.scalar(statement, parameters))
+    if django_connections.is_connection(connection):
+        _check(connection.vendor, connection.get_autocommit(), "use `with transaction.atomic():`")
+        with connection.cursor() as cursor:
+            cursor.execute(sql, parameters)
+            return int(cursor.fetchall()[0][0])
+    raise TypeError(
+        "connection must be a psycopg 3 Connection, a SQLAlchemy Connection or Session, or a Django connection, "
+        f"not {type(connection).__name__}; for an async one, use AsyncJournal.enqueue"
+    )
+
+
+async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
+    """Act like `insert` on an asyncio connection."""
+    if isinstance(connection, psycopg.AsyncConnection):
+        _check("postgresql", _commits_at_once(connection), "use `async with connection.transaction():`")
+        async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
+            await cursor.execute(*_statement(store, entry), prepare=False)
+            return int((await cursor.fetchall())[0])
+    if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
+        connection = await connection.connection()
+    if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncConnection"):
+        return int(await connection.run_sync(lambda inner: insert(store, inner, entry)))
+    raise TypeError(
+        "connection must be a psycopg AsyncConnection, or a SQLAlchemy AsyncConnection or AsyncSession, "
+        f"not {type(connection).__name__}; for a blocking one, use Journal.enqueue"
+    )
+
+
+def _statement(store: PostgresStore, entry: OutboxRow) -> tuple[str, dict[str, Any]]:
+    """Return the SQL and its parameters. A role with `enqueuer` access cannot name an actor."""
+    function = "enqueue_v6"
+    parameters: dict[str, Any] = {
+        "expected_id": store.journal_id,
+        "stream": entry.stream.encode(),
+        "op_id": entry.op_id.encode(),
+        "at": entry.at,
+        "payload": entry.payload,
+        "metadata": entry.metadata,
+        **_RESERVED_PARAMETERS,
+    }
+    if entry.actor:
+        function = "send_v6"
+        parameters["actor"] = entry.actor.encode()
+        parameters["event"] = None
+        parameters["event_id"] = None
+    arguments = ", ".join(f"{name} => %({name})s" for name in parameters)
+    return store.client.address.qualify(f"SELECT :schema.{function}({arguments})"), parameters
+
+
+def _commits_at_once(connection: psycopg.BaseConnection[Any]) -> bool:
+    return connection.autocommit and connection.info.transaction_status == TransactionStatus.IDLE
+
+
+def _check(vendor: str, is_autocommit: bool, advice: str) -> None:
+    if vendor != "postgresql":
+        raise ValueError(f"connection must be to the journal's PostgreSQL database, not to {vendor}")
+    if is_autocommit:
+        raise ValueError(f"connection is in autocommit mode outside a transaction; {advice}")

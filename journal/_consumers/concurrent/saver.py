@@ -1,0 +1,158 @@
+"""What a walk saves, and when. One commit has the cursor, the changed rows of `deferred`, and the results of resends.
+
+Only the coordinator saves. If a worker did, the next check would take that for another call's change.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from journal._consumers.concurrent.attempts import Attempts
+from journal._consumers.concurrent.feed import EventScheduler
+from journal._consumers.progress import deferred, failures
+from journal._consumers.progress.cursor_rows import SAVE_SECONDS
+from journal._consumers.progress.ownership import OwnedCursor
+from journal._consumers.repairs import cursor_actions
+from journal._consumers.repairs.known_actions import KnownActions
+from journal._core.requests import IDLE_POLL_SECONDS, Context, Read, Steps
+from journal._format.packing import encode
+from journal._format.records import ActionRow, CursorRow, WaitingCounts
+from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS
+from journal._log.cursors import next_revision
+
+_CAUGHT_UP_SAVE_SECONDS: Final = 0.05
+"""How soon a walk that has read all events saves its progress. Callers of `wait_for_cursor` are waiting for that."""
+
+
+class Saver:
+    """Keeps the stored progress of a walk in step with its scheduler.
+
+    Attributes:
+        crashes: The deaths that the walk has taken over from the row, until the next action. Progress in any group
+            clears the stored count, so the row gets this one back for as long as a resend is running.
+    """
+
+    def __init__(
+        self, ctx: Context, cursor: OwnedCursor, scheduler: EventScheduler, attempts: Attempts, actions: KnownActions
+    ) -> None:
+        self.crashes = cursor.row.crashes
+        self._ctx = ctx
+        self._cursor = cursor
+        self._scheduler = scheduler
+        self._attempts = attempts
+        self._actions = actions
+        self._results: dict[int, ActionRow] = {}
+        self._answers: set[int] = set()
+        self._leftovers: list[int] = []
+        self._is_urgent = False
+        self._saved_at = ctx.monotonic()  # A check of the row counts as a save.
+
+    def hurry(self) -> None:
+        """Make the next save due now, because an operator may act on what is stored."""
+        self._is_urgent = True
+
+    def add_result(self, position: int, result: ActionRow) -> None:
+        """Save how the retry of a skipped event has ended."""
+        self._results[position] = result
+        self.hurry()
+
+    def drop_result(self, position: int) -> None:
+        """Undo `add_result`, because an operator has acted on the event again."""
+        self._results.pop(position, None)
+
+    def delete_answers(self, positions: Iterable[int]) -> None:
+        """Delete some rows of `ANSWERED_EVENTS` with the next save."""
+        self._answers.update(positions)
+
+    def delete_leftovers(self, positions: Iterable[int]) -> None:
+        """Delete some rows of `DEFERRED_EVENTS` with the next saves, unless their events are deferred by then."""
+        self._leftovers += positions
+
+    def note_progress(self) -> None:
+        """Update the position that `close` saves if it gives up waiting for the running events."""
+        self._cursor.position = self._scheduler.settled_through(self._cursor.row.cursor)
+
+    def has_changes(self) -> bool:
+        """Return whether `save` would write anything."""
+        return self._has_progressed() or bool(self._scheduler.changed_failures or self._answers or self._leftovers)
+
+    def is_due(self) -> bool:
+        """Return whether to save now, although there is other work."""
+        if self._is_urgent or len(self._scheduler.changed_deferrals) >= deferred.ROWS_PER_COMMIT:
+            return True
+        if self._cursor.row.failure is not None and self._has_progressed():
+            return True  # Clear it, so that an operator does not skip an event that has run.
+        return self._ctx.monotonic() >= self._saved_at + SAVE_SECONDS and self.has_changes()
+
+    def due_at(self, *, is_watching: bool) -> float:
+        """Return when a walk that has no other work should save, or else check that the row is unchanged."""
+        is_idle = not self._scheduler.running
+        if self.has_changes() and (is_idle or is_watching):
+            return 0 if is_idle else self._saved_at + _CAUGHT_UP_SAVE_SECONDS
+        if is_watching:  # The watch notices a change of the row.
+            return math.inf
+        return self._saved_at + (IDLE_POLL_SECONDS if is_idle else SAVE_SECONDS)
+
+    def save(self) -> Steps[bool]:
+        """Commit and log the changes. Return whether they include actions, which the walk must then read.
+
+        Raises:
+            CursorChangedError: Another call has written the cursor's row, so nothing was saved.
+        """
+        cursor, results = self._cursor, list(self._results.values())
+        self._attempts.forget_missing()
+        if self.has_changes():
+            rows = yield from self._changed_rows()
+            yield from cursor.replace_row(self._next_row(), rows)
+        else:  # Unlike an operator's action, `save_cursor` or a new owner does not make the next intent fail.
+            yield from Read(cursor.check_unchanged)
+        self._scheduler.mark_saved()
+        self._results.clear()
+        self._answers.clear()
+        del self._leftovers[: deferred.ROWS_PER_COMMIT]
+        self._is_urgent = False
+        self._saved_at = self._ctx.monotonic()
+        for result in results:
+            yield cursor_actions.log_line(cursor.name, result)
+        yield from self._attempts.mark_saved()
+        return bool(results)
+
+    def _has_progressed(self) -> bool:
+        scheduler, row = self._scheduler, self._cursor.row
+        if scheduler.changed_deferrals or self._results or scheduler.read_through > (row.read_through or 0):
+            return True
+        return scheduler.settled_through(row.cursor) > row.cursor
+
+    def _next_row(self) -> CursorRow:
+        scheduler, row = self._scheduler, self._cursor.row
+        if self._has_progressed():
+            row = failures.after_progress(self._ctx, row, scheduler.settled_through(row.cursor))
+        is_resending = not self._actions.index.queued.isdisjoint(scheduler.running)
+        if is_resending:
+            row = replace(row, crashes=self.crashes)
+        if self._results:
+            row = replace(row, revision=next_revision(row, self._ctx.now()))
+        summary = scheduler.summary()
+        waiting = None
+        if summary.deferred or summary.failed:
+            waiting = WaitingCounts(**asdict(summary), first_stuck=self._attempts.first_stuck())
+            row = replace(row, active_at=self._ctx.now())  # The cursor may stay where it is for days.
+        return replace(row, read_through=max(scheduler.read_through, row.cursor), waiting=waiting)
+
+    def _changed_rows(self) -> Steps[deferred.Rows]:
+        name = self._cursor.name
+        rows: deferred.Rows = []
+        if failed := self._scheduler.changed_failures:
+            rows += yield from Read(partial(self._attempts.rows_to_save, failed), is_long=True)
+        for position in self._scheduler.changed_deferrals.union(self._leftovers[: deferred.ROWS_PER_COMMIT]):
+            value = b"" if self._scheduler.is_deferred(position) else None
+            rows.append((deferred.row_key(DEFERRED_EVENTS, name, position), value))
+        rows += [(deferred.row_key(ANSWERED_EVENTS, name, position), None) for position in self._answers]
+        for number, result in enumerate(self._results.values(), self._actions.index.count):
+            rows.append((cursor_actions.action_key(name, number), encode(result)))
+        return rows

@@ -1,0 +1,139 @@
+"""Connects one effect of the walker to the effect protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Self
+
+import msgspec
+
+from journal import errors
+from journal._consumers.events import declarations, permanent_failures
+from journal._core import requests
+from journal._effects import endings, ledger, protocol
+from journal._effects.calls import EffectCall, Progress
+from journal._format import records
+from journal.values import Committed, EffectRecord
+from recovery import Intent
+from recovery.intents import StopReason
+from recovery.source import EffectEnding, Operation, Unsettled
+
+_STOP_REASONS: Final[dict[type, StopReason]] = {
+    errors.EffectFailedError: "failed",
+    errors.EffectUnresolvedError: "unresolved",
+    errors.EffectInFlightError: "in_flight",
+    errors.EffectConflictError: "conflict",
+    errors.CorruptRecordError: "corrupt",
+}
+_NEEDS_OUTCOME: Final = (
+    "it may have succeeded, so neither its on_permanent_failure nor the rest of its event can run. "
+    "Check the provider's records, and resolve it as accepted or as not performed."
+)
+
+
+class ConsumerEffect(msgspec.Struct):
+    """The journal's implementation of `recovery.source.EffectLike`, which documents the methods."""
+
+    intent: Intent
+    encoded_key: bytes
+    progress: Progress
+    is_accepted: bool = False
+
+    def repeats(self, first: Self) -> bool:
+        call, first_call = self.progress.call, first.progress.call
+        return call.request in (None, first_call.request)
+
+    def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
+        call = self.progress.call
+        try:
+            state = self.progress.last_seen = yield from call.read_state()
+            record = ledger.record_of(state)
+        except errors.EffectPrunedError:
+            return EffectEnding("reused") if (yield from _has_tombstone(call)) else Unsettled()
+        except errors.CorruptRecordError:
+            return Unsettled()
+        if state is None or record is None:
+            return Unsettled(is_new=True)
+        if not ledger.is_final(state.record) or call.mismatch(state.record):
+            return Unsettled(record)
+        yield from declarations.log_if_shared(call, state.record)
+        if ledger.is_permanent(state.record):
+            return permanent_failures.ending_of(call, state)
+        return EffectEnding("reused") if state.record.phase is records.ACCEPTED else _uncertain(call, state)
+
+    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> requests.Steps[EffectEnding]:
+        progress, call = self.progress, self.progress.call
+        progress.following = following.progress if following else None
+        progress.check_halted = check_halted
+        yield from declarations.log_if_undeclared(call)
+        try:
+            state = yield from protocol.settle(progress)
+            progress.following = None
+            yield from declarations.log_if_shared(call, state.record)
+            return _uncertain(call, state) if state.record.phase is records.UNCERTAIN else EffectEnding(progress.how)
+        except requests.CallbackError as wrapper:
+            return EffectEnding("failed", error=wrapper.error)
+        except errors.EffectPrunedError as error:
+            return (
+                EffectEnding("reused") if (yield from _has_tombstone(call)) else EffectEnding("conflict", error=error)
+            )
+        except errors.JournalError as error:
+            if type(error) not in _STOP_REASONS:
+                raise
+            if isinstance(error, errors.EffectInFlightError) and progress.must_stop():
+                return EffectEnding("timeout")  # The other call finishes the effect.
+            if isinstance(error.__cause__, errors.JournalUnavailableError):
+                raise error.__cause__ from None
+            # The record decides whether a failure is permanent, so that a replay with other code ends in the same way.
+            if isinstance(error, errors.EffectFailedError) and _is_permanent(error.record):
+                if progress.last_seen is not None and ledger.is_permanent(progress.last_seen.record):
+                    yield from declarations.log_if_shared(call, progress.last_seen.record)
+                if call.consumer and error.__cause__ is not None:  # A replayed failure has no cause.
+                    call.ctx.on_consumer_error(error.__cause__)
+                return (yield from _after_permanent_failure(call, error))
+            return EffectEnding(_STOP_REASONS[type(error)], error=error)
+
+    def withdraw(self) -> requests.Steps[None]:
+        return endings.withdraw(self.progress)
+
+
+ConsumerEvent = Operation[Committed, ConsumerEffect]
+
+
+def _is_permanent(record: object) -> bool:
+    return isinstance(record, EffectRecord) and record.via == "run" and record.reason in records.PERMANENT_REASONS
+
+
+def _after_permanent_failure(call: EffectCall, error: errors.EffectFailedError) -> requests.Steps[EffectEnding]:
+    involves_handler = call.has_handler or call.is_compensation or error.record.reason == records.HANDLED
+    if not involves_handler:  # This only saves the read.
+        return EffectEnding("permanent")
+    state = yield from call.read_state()
+    if state is None or not ledger.is_permanent(state.record):  # An operator has just resolved it.
+        return EffectEnding("failed", error=error)
+    return permanent_failures.ending_of(call, state)
+
+
+def _has_tombstone(call: EffectCall) -> requests.Steps[bool]:
+    """Return whether the call's key belongs to a pruned effect."""
+    _, tombstone, _ = yield from requests.Read(lambda reader: reader.get(ledger.row_keys(call.encoded_key)))
+    return tombstone is not None
+
+
+def _uncertain(call: EffectCall, state: ledger.State) -> EffectEnding:
+    record = ledger.record_of(state)
+    error = None
+    if call.guarantee is records.IDEMPOTENT:
+        error = errors.EffectUnresolvedError(call.key, "uncertain", record)
+    is_acknowledged = state.record.via is records.VIA_RESOLVE
+    if call.has_handler and (is_acknowledged or ledger.needs_operator(state.record)):
+        error = errors.EffectUnresolvedError(call.key, "uncertain", record, state.record.error, _NEEDS_OUTCOME)
+        return EffectEnding("unresolved", error=error)
+    return EffectEnding(
+        "uncertain",
+        record,
+        error,
+        is_acknowledged,
+        needs_operator=ledger.needs_operator(state.record),
+        is_logged_success=ledger.is_logged_success(state.record),
+    )

@@ -1,0 +1,93 @@
+"""The source of a single worker or a named `recover`, which read in log order from a saved cursor.
+
+A consumer with several workers may have used that cursor before, or may be using it now. The events that it has settled
+are then left out, and the delays that its providers have asked for are kept.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+
+from journal import _store
+from journal._consumers.events.effect_calls import ConsumerEvent
+from journal._consumers.events.source import JournalSource
+from journal._consumers.events.unfinished_effects import UnfinishedEffects
+from journal._consumers.progress import deferred, delays
+from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.repairs import answers
+from journal._core import requests
+from journal._format.tables import DEFERRED_EVENTS
+from journal._log.hooks import Hooks
+from journal._log.reading import Scan
+from journal.values import Committed
+from recovery.source import WalkOptions
+
+
+class CursorSource(JournalSource):
+    """Honours the delays that were saved with a cursor. By itself it does not move the cursor, as suits a resend."""
+
+    def __init__(
+        self,
+        ctx: requests.Context,
+        hooks: Hooks,
+        options: WalkOptions[Committed],
+        unfinished: UnfinishedEffects,
+        *,
+        cursor: CursorView,
+        fence: bytes,
+    ) -> None:
+        super().__init__(ctx, hooks, options, unfinished, consumer=cursor.name, fence=fence)
+        self._cursor = cursor
+
+    def _next_operations(self) -> list[ConsumerEvent]:
+        """Make each event stop whose `RetryAfter` has not ended."""
+        operations = super()._next_operations()
+        store, row = self._ctx.store, self._cursor.row
+        if not operations or row.read_through is None:
+            return operations
+        span = (operations[0].committed.position - 1, self.last_read)
+        failures = [
+            (position, each.failure) for position, each in deferred.read_failures(store, self._consumer, row, *span)
+        ]
+        if row.failure is not None:
+            failures.append((row.failure.position, row.failure))
+        by_position = {operation.committed.position: operation for operation in operations}
+        for position, failure in failures:
+            operation = by_position.get(position)
+            if operation is not None and operation.failure is None:
+                operation.failure = delays.read_stop(store, operation.committed, failure, self._ctx.now())
+        return operations
+
+
+class RoundSource(CursorSource):
+    """Reads the events that the consumer has not passed, and advances the cursor."""
+
+    def note_last(self, operation: ConsumerEvent) -> None:
+        operation.effects[-1].progress.companion = partial(self._cursor.save_with, operation.committed.position)
+
+    def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
+        if not is_last:  # The consumer takes the last cursor from the result of the walk.
+            yield from self._cursor.note_progress(cursor)
+        yield from super().report(cursor, is_last=is_last)
+
+    def _read_pages(self, cursor: int, through: int, limit: int) -> Iterator[list[Committed]]:
+        read_through = min(self._cursor.row.read_through or 0, through)
+        if cursor < read_through:
+            yield from self._read_deferred(cursor, read_through)
+            cursor = read_through
+            self._scan = Scan(self._ctx.store, self._options.stream, cursor, through=through)
+        yield from super()._read_pages(cursor, through, limit)
+
+    def _read_deferred(self, after: int, through: int) -> Iterator[list[Committed]]:
+        """Yield each event as a page of its own, so that one that cannot be decoded raises only in its turn."""
+        store = self._ctx.store
+        positions = deferred.read_positions(store, DEFERRED_EVENTS, self._consumer, after, through)
+        while True:
+            page = list(islice(positions, _store.PAGE_RECORDS))
+            self._cursor.check(store)  # Otherwise the rows may have become void, and some may be gone.
+            if not page:
+                return
+            for envelope in answers.readable_envelopes(store, self._options.stream, page):
+                yield [self._hooks.schema.decode_operation(envelope)]

@@ -1,0 +1,254 @@
+"""Gives a walk the journal's events, and what is recorded about their effects."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+from journal import _store, errors
+from journal._consumers.events import declarations
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerEvent
+from journal._consumers.events.unfinished_effects import UnfinishedEffects, keys_of
+from journal._consumers.progress import failures
+from journal._consumers.progress.positions import WalkPositions, next_cursor
+from journal._core import requests
+from journal._core.validation import check_limit
+from journal._effects.calls import Progress, new_call
+from journal._effects.options import options_of
+from journal._format import records
+from journal._log import outbox, reading
+from journal._log.hooks import Hooks
+from journal._log.metadata import trace_ids
+from journal._log.restores import last_restore, surviving_cursor
+from journal._log.streams import check_cursor, cursor_reads, read_floor
+from journal._support.redaction import error_text
+from journal._timers import polling
+from journal.values import Committed, Cursor
+from recovery import Intent, Settled, Stop
+from recovery.intents import MASKED_TEXT
+from recovery.source import Operation, WalkOptions
+
+_PROGRESS_SECONDS: Final = 0.1
+"""The shortest time between two calls of `progress`."""
+
+
+class JournalSource:
+    """The journal's implementation of `recovery.source.Source`, which documents most of the methods.
+
+    The effects carry the name of the `consumer`, if there is one, and its `EffectCall.fence`. With a
+    `recovery_deadline`, `seek` first fires the due timers, for a `recover` that has to end by then.
+
+    Attributes:
+        head: The end of the log at the last `seek`.
+        last_read: The last event that was read, or else the cursor at which the walk started.
+    """
+
+    _scan: reading.Scan
+
+    def __init__(
+        self,
+        ctx: requests.Context,
+        hooks: Hooks,
+        options: WalkOptions[Committed],
+        unfinished: UnfinishedEffects,
+        *,
+        consumer: str = "",
+        fence: bytes = b"",
+        recovery_deadline: float | None = None,
+    ) -> None:
+        self._consumer = consumer
+        self._fence = fence
+        self._recovery_deadline = recovery_deadline
+        self._ctx = ctx
+        self._hooks = hooks
+        self._options = options
+        self._reader: _store.Reader = ctx.store
+        self._unfinished = unfinished
+        self._unfinished_keys: dict[object, list[bytes]] | None = None  # They are read with the first page of a search.
+        self._pages: Iterator[list[Committed]] = iter(())
+        self.head = 0
+        self.last_read = 0
+        self._read_through = 0
+        self._restore: records.RestoredRow | None = None
+        self._reported_at = -math.inf
+
+    def seek(self, from_cursor: int, through: int = sys.maxsize) -> requests.Steps[int]:
+        """Choose the events to walk, up to `through` or the present head. Return the cursor before the first."""
+        self.last_read = yield from self._search(int(from_cursor), through)
+        return self.last_read
+
+    def _search(
+        self, cursor: int, through: int, check: Callable[[_store.Reader], object] | None = None
+    ) -> requests.Steps[int]:
+        ctx = self._ctx
+        stream = self._options.stream
+        limit = check_limit(self._options.limit)
+        size = 2 if through == cursor + 1 else None  # A retry needs one event, and the next one to end its scan.
+
+        # One round trip fetches what the usual walk needs. `reader` then answers those reads from memory.
+        first_read = reading.Scan(ctx.store, stream, max(cursor, 0), size=size).next_read(limit)
+        waiting = partial(outbox.first_page, start=ctx.outbox_start)
+        reads: list[Callable[[_store.Reader], object]] = [waiting, *cursor_reads(stream), first_read]
+        reads += self._unfinished.first_reads()
+        if check is not None:
+            reads.append(check)
+        if self._recovery_deadline is not None:
+            reads.append(polling.has_timers)
+        reader = yield from requests.Read(lambda store: _store.read_ahead(store, *reads))
+        if self._recovery_deadline is not None and (yield from requests.Read(lambda _: polling.has_timers(reader))):
+            yield from polling.fire_before_recovery(ctx, self._hooks, self._recovery_deadline)
+            reader = ctx.store  # What was read ahead lacks the events of the timers.
+        if ctx.drains_outbox and (yield from requests.Read(lambda _: waiting(reader))):
+            yield from outbox.drain(ctx, self._hooks)
+            reader = ctx.store  # What was read ahead lacks the events from the outbox.
+
+        # This comes first, because it may reveal a failover.
+        self.head = yield from requests.Read(lambda _: reader.head())
+        if check is not None:  # An operator's answer that precedes a new event must be noticed before that event.
+            yield from requests.Read(lambda _: check(reader))
+        self._restore = yield from last_restore(ctx)
+        if self._restore is not None:
+            reader = ctx.store  # The restore may have lost what was read ahead.
+            cursor = yield from requests.Read(partial(surviving_cursor, cursor=cursor, head=self.head))
+
+        through = min(through, self.head)  # Later events are for the next search.
+        self._unfinished_keys = None
+        self._reader = reader
+        self._scan = reading.Scan(reader, stream, cursor, through=through, size=size)
+        self._pages = self._read_pages(cursor, through, limit)
+        yield from requests.Read(lambda _: check_cursor(reader, stream, cursor, self.head))
+        return cursor
+
+    def describe(self, settled: Settled) -> WalkPositions:
+        """Return how far the walk with this result has got."""
+        return WalkPositions(
+            stream=self._options.stream,
+            last_settled=int(settled),
+            last_read=self.last_read,
+            read_through=self._read_through,
+            backup_head=None if self._restore is None else self._restore.head,
+        )
+
+    def finish(self, settled: Settled, next_skip: int | None = None) -> requests.Steps[Settled]:
+        """Log the walker's result, and return it with the cursor from which the next walk should start."""
+        cursor = next_cursor(self.describe(settled), next_skip)
+        stop = settled.stopped
+        if stop is not None:
+            stop = masked(self._ctx, failures.with_retry_after(self._ctx, stop))
+        settled = Settled(cursor, **vars(settled) | {"stopped": stop, "stream": self._options.stream})
+        yield log_line(settled, self._consumer)
+        return settled
+
+    def read_page(self) -> requests.Steps[list[ConsumerEvent]]:
+        try:
+            return (yield from requests.Read(lambda _: self._next_operations(), is_long=True))
+        except errors.InvalidCursorError:  # A failover has lost the rest. The next recovery continues after the gap.
+            return []
+
+    def _next_operations(self) -> list[ConsumerEvent]:
+        page = next(self._pages, [])
+        if not page:
+            return []
+        self.last_read = page[-1].position
+        if self._unfinished_keys is None:
+            first = page[0].position
+            self._unfinished_keys = self._unfinished.read(self._options.stream, first, self.head, self._reader)
+        operations = []
+        for event in page:
+            operation: ConsumerEvent = Operation(
+                event,
+                unfinished=keys_of(event, self._unfinished_keys),
+                # An event that may have crashed the process runs alone, so the earlier ones must have ended too.
+                blocks_walk=event.position <= self._unfinished.last_suspect,
+                size_bytes=self._scan.largest_event_bytes,
+            )
+            operations.append(operation)
+        return operations
+
+    def _read_pages(self, cursor: int, through: int, limit: int) -> Iterator[list[Committed]]:
+        """Yield the events. Only a pass that reaches its end shows that no event follows the last one."""
+        yield from reading.unless_lost(self._ctx.store, self._scan.pages(self._hooks.schema, limit), cursor)
+        if self._options.limit is None:
+            self._read_through = through
+
+    def prepare(self, intent: Intent, operation: ConsumerEvent) -> ConsumerEffect:
+        committed = operation.committed
+        position = committed.position
+        call = new_call(self._ctx, intent, options_of(intent), position)
+        call.consumer = self._consumer
+        call.fence = operation.fence or self._fence
+        call.event = committed
+        call.event_key = _store.identity_key(committed.stream, committed.epoch, committed.op_id)
+        call.on_missing_event = _raise_unless_lost
+        call.is_undeclared = declarations.is_undeclared(intent)
+        if operation.handled_keys:
+            call.is_compensation = True
+        call.trace_ids = trace_ids(committed.metadata)
+        return ConsumerEffect(intent, call.encoded_key, Progress(call, must_stop=self._options.must_stop))
+
+    def prefetch(self, effects: list[ConsumerEffect]) -> requests.Steps[None]:
+        keys = [effect.progress.call.row_key for effect in effects]
+        try:
+            read = requests.Read(lambda store: store.get(keys), is_long=len(keys) > _store.PAGE_RECORDS)
+            # This runs for each settled event, where `yield from` would add about 1% to the work.
+            rows: list[_store.Row | None] = yield read
+        except errors.CorruptRecordError:  # The affected effect raises it again in its turn.
+            return
+        for index, effect in enumerate(effects):
+            row = rows[index]
+            call = effect.progress.call
+            if row is not None and row.record.phase is records.ACCEPTED and not call.mismatch(row.record):
+                effect.is_accepted = True
+                yield from declarations.log_if_shared(call, row.record)
+            else:  # The effect protocol decides, and also reports a mismatch.
+                effect.progress.last_seen = row
+
+    def find_orphan(self, operation: ConsumerEvent) -> requests.Steps[errors.Key | None]:
+        return self._unfinished.find_orphan(operation)
+
+    def passes_logged(self, committed: Committed) -> bool:
+        return self._restore is not None and committed.position <= self._restore.passes_logged_through
+
+    def note_last(self, operation: ConsumerEvent) -> None:
+        """Do nothing, because the caller keeps the cursor."""
+
+    def log_dropped(self, effect: ConsumerEffect) -> requests.Steps[None]:
+        return declarations.log_dropped(effect.progress.call)
+
+    def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
+        now = self._ctx.monotonic()
+        is_due = is_last or now - self._reported_at >= _PROGRESS_SECONDS
+        if is_due and self._options.progress is not None:
+            self._reported_at = now
+            head = yield from requests.Read(reading.head)
+            yield requests.Callback(self._options.progress, (Cursor(cursor), head))
+
+
+def _raise_unless_lost(position: int, reader: _store.Reader) -> None:
+    if surviving_cursor(reader, position, reader.head()) == position:
+        problem = (
+            f"the event at position {position} was deleted after this call had read it, so its effects cannot run; "
+            "continue from a saved cursor, which keeps its unread events"
+        )
+        raise errors.CompactedCursorError(position - 1, max(position, read_floor(reader, None)), problem=problem)
+
+
+def masked(ctx: requests.Context, stop: Stop) -> Stop:
+    """Return a stop, after making it print without secrets. Most callers log it."""
+    if stop.error is not None:
+        vars(stop.error)[MASKED_TEXT] = error_text(stop.error, ctx.redact, unwraps=False)
+    return stop
+
+
+def log_line(settled: Settled, consumer: str) -> requests.Log:
+    """Return the log line for the result of a walk."""
+    fields = {"cursor": int(settled), **vars(settled)}
+    if stop := fields.pop("stopped"):
+        fields |= {name: getattr(stop, name) for name in ("position", "stream", "op_id", "key", "reason")}
+        if consumer:
+            fields["consumer"] = consumer
+        return requests.Log("info" if stop.reason == "timeout" else "warning", "recovery_stopped", fields)
+    return requests.Log("info", "recovery_settled", fields)

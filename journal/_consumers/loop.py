@@ -1,0 +1,239 @@
+"""The loop that `Journal.consume` and `Journal.project` share: own the cursor, run a round, wait, and repeat."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from journal import _store, errors
+from journal._consumers.control import Control
+from journal._consumers.progress import failures
+from journal._consumers.progress.lag import has_unread
+from journal._consumers.progress.ownership import OwnedCursor
+from journal._consumers.progress.positions import WalkPositions, next_cursor
+from journal._core.requests import (
+    IDLE_POLL_SECONDS,
+    OUTAGES,
+    Context,
+    DeadlineError,
+    Log,
+    PollDelay,
+    Read,
+    RoundAbortedError,
+    Steps,
+    StoppingError,
+    Watch,
+    is_outage,
+)
+from journal._log import reading, waiting
+from journal._log.hooks import Hooks
+from journal._support.redaction import error_text
+from journal._timers.permission import record_hooks
+from recovery import Stop
+from recovery.retry import Retry
+
+RETRY_DEFAULT: Final = Retry(maximum=60)
+"""A consumer continues at most a minute after the cause of its failure was fixed."""
+
+_STANDBY_SECONDS: Final = 0.25
+"""How soon a consumer notices that the cursor's owner has ended."""
+_OUTAGE_SECONDS: Final = 1.0
+"""The pause after an error that could not be stored. It bounds the rate of log lines."""
+
+
+class Restart(enum.Enum):
+    """The result of a round that has committed a change to its cursor, and must read the cursor again."""
+
+    RESTART = enum.auto()
+
+
+RESTART: Final = Restart.RESTART
+
+
+class Consumer(ABC):
+    """One call of `consume` or `project`. The caller drives `run`, and then `release`, however `run` has ended."""
+
+    _kind: str
+    _idle_seconds = math.inf
+    """How often an idle consumer calls `_has_gone_back`."""
+
+    def __init__(
+        self, ctx: Context, hooks: Hooks, control: Control, name: str, stream: str | None, retry: Retry
+    ) -> None:
+        if not isinstance(retry, Retry):
+            raise TypeError(f"retry must be a journal.Retry, not {type(retry).__name__}")
+        self.control = control
+        self._ctx = ctx
+        self._hooks = hooks
+        self._cursor = OwnedCursor(ctx, name, stream, control, kind=self._kind)
+        self._retry = retry
+
+    @abstractmethod
+    def _create_cursor(self) -> Steps[None]:
+        """Create the cursor of a new name."""
+
+    @abstractmethod
+    def _advance(self) -> Steps[Stop | Restart | None]:
+        """Run one round: handle unread events, and update the cursor's `position`."""
+
+    def _has_gone_back(self) -> Steps[bool]:
+        """Return whether events that were handled need another round."""
+        yield from ()
+        return False
+
+    def run(self) -> Steps[None]:
+        """Keep the cursor moving, until `Control.stop` or an exception that cannot be retried."""
+        name = self._cursor.name
+        if self._ctx.consumers.setdefault(name, self) is not self:
+            raise ValueError(f"consumer {name!r} is already running in this process; give each consumer its own name")
+        has_cursor = False
+        while not self.control.is_stopping():
+            try:
+                if not has_cursor:
+                    yield from self._start()
+                has_cursor = True
+                with contextlib.suppress(RoundAbortedError):
+                    yield from self._lead()
+            except OUTAGES as error:
+                if self.control.on_start is not None:
+                    raise
+                self._ctx.on_consumer_error(error)
+                yield Log(
+                    "warning", "consumer_failed", {"consumer": name, "error": error_text(error, self._ctx.redact)}
+                )
+                yield from sleep(_OUTAGE_SECONDS, Read(lambda _: None), self.control.is_stopping)
+
+    def release(self) -> Steps[None]:
+        """Give up the name. This is not part of `run`, because a cancelled generator can no longer write."""
+        if self._ctx.consumers.get(self._cursor.name) is not self:
+            return
+        try:
+            yield from self._cursor.release()
+        finally:
+            del self._ctx.consumers[self._cursor.name]
+
+    def save_progress(self) -> Steps[None]:
+        """Try to save the position, from a thread that has given up waiting for the running events."""
+        with contextlib.suppress(RoundAbortedError, errors.JournalError):
+            yield from self._cursor.save_progress()
+
+    def _start(self) -> Steps[None]:
+        row = yield from Read(self._cursor.read)
+        if row is None:
+            yield from self._create_cursor()
+        elif row.kind is None:
+            # The program has saved this cursor itself. Claim it before the block starts, or
+            # a `pause` inside the block could come first, and find that it has no consumer.
+            yield from self._cursor.claim()
+        else:
+            self._cursor.check_usable(row)
+        # Timers start only now. A new cursor that starts at the end would pass any events that they had appended.
+        yield from record_hooks(self._ctx, self._hooks)
+        self._ctx.start_timers()
+        on_start = self.control.on_start
+        if on_start is not None:
+            self.control.on_start = None
+            on_start()
+
+    def _lead(self) -> Steps[None]:
+        """Stand by until the cursor is free, and then run rounds until it has to be claimed again."""
+        standby = PollDelay(math.inf, _STANDBY_SECONDS)
+        while not (yield from self._cursor.claim()):
+            yield standby
+            if self.control.is_stopping():
+                return
+        cursor = self._cursor
+        while not cursor.row.is_resting:
+            cause = yield from self._run_until_failure()
+            if cause is RESTART:
+                return
+            failures.report(self._ctx, cursor.name, cause)
+            row, delay = failures.after_failure(self._ctx, cursor.row, cursor.position, cause, self._retry)
+            yield from cursor.save_failure(row)
+            yield failures.log_line(self._ctx, cursor.name, row, cause)
+            if isinstance(cause, failures.FatalError):
+                raise cause
+            yield from sleep(delay, Read(cursor.check_still_failing if self._cursor.row.is_resting else cursor.check))
+
+    def _run_until_failure(self) -> Steps[Stop | Exception | Restart]:
+        try:
+            while (stop := (yield from self._advance())) is None:
+                yield from self._cursor.save()
+                yield from self._wait_for_events()
+        except RoundAbortedError:
+            raise
+        except Exception as error:
+            if is_outage(self._ctx, error):
+                raise
+            return error
+        if isinstance(stop, Stop) and stop.reason == "timeout":  # `release` saves the position.
+            raise StoppingError
+        return stop
+
+    def _wait_for_events(self) -> Steps[None]:
+        cursor = self._cursor
+        seen = cursor.position
+        keys = (waiting.stream_key(cursor.stream),)
+        deadline = self._ctx.monotonic() + self._idle_seconds
+        while True:
+            head = yield from Read(partial(self._head_if_idle, seen), is_long=True)
+            if head is None:
+                return
+            seen = head
+            walk = WalkPositions(
+                stream=cursor.stream, last_settled=cursor.position, last_read=cursor.position, read_through=seen
+            )
+            cursor.position = next_cursor(walk)
+            yield from cursor.save_progress()
+            if self._ctx.monotonic() >= deadline:
+                if (yield from self._has_gone_back()):
+                    return
+                deadline = self._ctx.monotonic() + self._idle_seconds
+            watch = Watch(keys=keys, after=seen, cursor_key=cursor.key, cursor=cursor.row, deadline=deadline)
+            self.control.watch = watch
+            if not self.control.is_stopping():  # An earlier `stop` could not wake this watch.
+                yield from waiting.wait_or_drain(self._ctx, self._hooks, watch)
+
+    def _head_if_idle(self, seen: int, reader: _store.Reader) -> int | None:
+        """Check the cursor. Return the head, or `None` if there is an event after `seen`."""
+        cursor = self._cursor
+        event_reads = reading.Scan(reader, cursor.stream, seen).reads_of_first()
+        reader = _store.read_ahead(reader, cursor.check, reading.head, *event_reads)
+        cursor.check(reader)
+        head = reader.head()  # A head that is newer than the search for events could be past an unread one.
+        if head != seen and has_unread(reader, cursor.stream, seen):
+            return None
+        return head
+
+    def _delay(self, seconds: float) -> Steps[None]:
+        """Sleep, but raise `RoundAbortedError` as soon as the cursor changes."""
+        return sleep(seconds, Read(self._cursor.check))
+
+
+def stop_all(ctx: Context, blocked_thread: int | None) -> Steps[None]:
+    """Stop a handle's consumers between events, and wait for those that `blocked_thread` does not run."""
+    consumers: dict[str, Consumer] = ctx.consumers.copy()
+    for consumer in consumers.values():
+        consumer.control.stop(ctx.monotonic())
+    pause = PollDelay(math.inf)
+    for name, consumer in consumers.items():
+        control = consumer.control
+        while ctx.consumers.get(name) is consumer:
+            if control.thread == blocked_thread or ctx.monotonic() >= control.stop_by:
+                yield from consumer.save_progress()
+                break
+            yield pause
+
+
+def sleep(seconds: float, poll: Read[object], must_stop: Callable[[], bool] = lambda: False) -> Steps[None]:
+    """Sleep while repeating a read. Any read raises once the journal is closed."""
+    pause = PollDelay(seconds, IDLE_POLL_SECONDS)
+    with contextlib.suppress(DeadlineError):
+        while not must_stop():
+            yield pause
+            yield from poll

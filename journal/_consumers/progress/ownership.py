@@ -1,0 +1,168 @@
+"""The saved cursor of a running consumer.
+
+The cursor's row names the handle that advances it. That handle writes the row only if it is as the handle left it,
+apart from the progress of `recover`.
+`save_cursor` clears the owner, so it wins over a running consumer even if it saves the same position.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._consumers.control import Control
+from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.progress.deferred import delete_void_rows, read_failures
+from journal._consumers.progress.failures import after_progress
+from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, StoppingError
+from journal._format.records import CursorRow
+from journal._log.cursors import READ_MODEL_KIND, RECOVER_KIND, next_revision
+from journal.errors import JournalError
+
+
+class OwnedCursor(CursorView):
+    """A saved cursor that this handle owns, or is waiting to own."""
+
+    def __init__(self, ctx: Context, name: str, stream: str | None, control: Control, *, kind: str) -> None:
+        super().__init__(ctx, name, stream, is_read_model=kind == READ_MODEL_KIND)
+        self._kind = kind
+        self._control = control
+        self._orphaned_at: int | None = None  # the position at which this process lacks the intent of an effect
+
+    def create(self, position: int) -> Steps[None]:
+        """Save the cursor without an owner, unless another process has just created it."""
+        now = self._ctx.now()
+        row = CursorRow(position, self.stream, now, kind=self._kind, start=position, active_at=now)
+        yield from self._swap(None, row)
+
+    def claim(self) -> Steps[bool]:
+        """Try to become the owner, and return whether that succeeded."""
+        self._restored_at = self._ctx.store.restored_at
+        row = yield from Read(self._read_if_free, is_long=True)
+        if row is None:
+            return False
+        has_died = row.owner not in (0, self._ctx.store.owner) and not row.is_resting
+        self.row = replace(
+            row,
+            stream=self.stream,
+            owner=self._ctx.store.owner,
+            kind=self._kind,
+            start=row.cursor if row.start is None else row.start,
+            active_at=self._ctx.now(),
+            crashes=row.crashes + has_died,
+            is_resting=False,
+        )
+        self.position = row.cursor
+        return (yield from self._swap(row, self.row))
+
+    def start_deferring(self) -> Steps[None]:
+        """Give the row a `read_through`, unless it has one."""
+        if self.row.read_through is None:
+            yield from delete_void_rows(self.name)
+            # The new revision shows a call of `recover` that it may have read some of those rows.
+            revision = next_revision(self.row, self._ctx.now())
+            yield from self.replace_row(
+                replace(self.row, read_through=self.row.cursor, waiting=None, revision=revision)
+            )
+
+    def continue_from(self, row: CursorRow) -> None:
+        """Accept a row that another call has written. The progress in memory no longer counts."""
+        self.position = row.cursor
+        self.row = row
+
+    def stop_deferring(self) -> Steps[None]:
+        """Drop the row's `read_through` if the cursor has reached it, and no `RetryAfter` would be forgotten."""
+        if self.row.read_through is None or self.row.read_through > self.row.cursor:
+            return
+        failures = yield from Read(lambda store: dict(read_failures(store, self.name, self.row)), is_long=True)
+        if all(each.failure.not_before <= self._ctx.now() for each in failures.values()):
+            yield from self.replace_row(replace(self.row, read_through=None, waiting=None))
+            yield from delete_void_rows(self.name)
+
+    def release(self) -> Steps[None]:
+        """Save the position, and let another process take over although this handle stays open."""
+        if not self.row.owner:
+            return
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            row = self.read(reader)
+            return (
+                self._write(replace(row, owner=0, crashes=0)) if row and row.owner == self.row.owner else _store.Write()
+            )
+
+        decision = _store.Decision(decide)
+        try:
+            with contextlib.suppress(RoundAbortedError):
+                yield from self.save_progress()
+            yield decision
+        except JournalError:
+            self._ctx.postpone(decision)
+
+    def check(self, reader: _store.Reader) -> None:
+        """Act like `check_unchanged`, but also raise if the consumer is stopping."""
+        self.check_not_stopping()
+        self.check_unchanged(reader)
+
+    def check_not_stopping(self) -> None:
+        """Raise `StoppingError` if the consumer is stopping."""
+        if self._control.is_stopping():
+            raise StoppingError
+
+    def check_unchanged(self, reader: _store.Reader) -> None:
+        """Raise `CursorChangedError` if the row is not as this object left it."""
+        if self.read(reader) != self.row:
+            raise CursorChangedError
+
+    def check_still_failing(self, reader: _store.Reader) -> None:
+        """Act like `check`, but ignore the attempts of other processes at the same event."""
+        self.check_not_stopping()
+        row = self.read(reader)
+        if row is None or row.failure is None or _without_attempts(row) != _without_attempts(self.row):
+            raise CursorChangedError
+
+    def save_failure(self, row: CursorRow) -> Steps[None]:
+        """Save a row from `after_failure`. If another process might get further, let it take over."""
+        failure = row.failure
+        self._orphaned_at = row.cursor if failure and failure.reason == "orphaned" else None
+        # The other reasons wait for an operator or a provider. Different code could only get past them by ignoring
+        # them.
+        is_resting = failure is not None and failure.is_stuck and failure.reason in (None, "failed")
+        if failure is not None and failure.not_before:  # A process that took over would wait for the same `RetryAfter`.
+            is_resting = False
+        return self._save(replace(row, is_resting=is_resting or self._orphaned_at is not None))
+
+    def _save(self, row: CursorRow) -> Steps[None]:
+        while not (yield from self._swap(self.row, row)):
+            # A `recover` with this name, such as another worker's at startup, may have saved a part of this progress.
+            saved = yield from Read(self.read)
+            if saved is None or not self.row.cursor < saved.cursor < row.cursor:
+                raise CursorChangedError
+            has_only_advanced = saved == replace(after_progress(self._ctx, self.row, saved.cursor), at=saved.at)
+            if not has_only_advanced:
+                raise CursorChangedError
+            self.row = saved
+        self.row = row
+
+    def _read_if_free(self, store: _store.Store) -> CursorRow | None:
+        row = self.check_usable(self.read(store))
+        if row.kind == RECOVER_KIND:  # Its `owner` only serves to count crashes.
+            return row
+        is_offered = row.is_resting and row.cursor != self._orphaned_at
+        return row if row.owner == store.owner or is_offered or not is_running(store, row) else None
+
+
+def _without_attempts(row: CursorRow) -> CursorRow:
+    return replace(row, owner=0, failure=None, active_at=0, crashes=0, is_resting=False)
+
+
+def is_running(store: _store.Store, row: CursorRow) -> bool:
+    """Return whether a cursor has an owner that has neither ended nor become silent."""
+    return live_owner(store, row.owner) is not None
+
+
+def live_owner(store: _store.Store, owner: int) -> _store.OwnerStatus | None:
+    """Return the process that runs a consumer or has attempted an effect, unless it has ended or is silent."""
+    status = store.owner_status(owner) if owner else None
+    return None if status is None or status.is_silent else status

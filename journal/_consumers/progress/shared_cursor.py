@@ -1,0 +1,119 @@
+"""The saved cursor of `recover`, which any number of calls advance at once.
+
+The effect protocol keeps those calls from repeating each other's effects. So none of them has to own the cursor, and it
+is enough that no save lowers it or overwrites a move.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.progress.ownership import is_running
+from journal._core.requests import CursorChangedError, CursorLostError, Read, Steps
+from journal._format.records import CursorRow, StoredEffectEvent
+from journal._log.cursors import EFFECT_KINDS, RECOVER_KIND
+
+
+class SharedCursor(CursorView):
+    """One call's view of such a cursor. The stored row may be ahead of `row`. A running `consume` remains its owner."""
+
+    def create(self, position: int) -> Steps[None]:
+        row = CursorRow(position, self.stream, self._ctx.now(), kind=RECOVER_KIND, start=position)
+        yield from self._swap(None, row)
+
+    def load(self, *, must_exist: bool) -> Steps[bool]:
+        """Continue from the saved position, and return whether there is one."""
+        self._restored_at = self._ctx.store.restored_at
+        found = yield from Read(self.read)
+        if found is None and not must_exist:
+            return False
+        row = self.check_usable(found)
+        self.row = row
+        self.position = row.cursor
+        if row.kind is None:  # Until now, the program has saved it.
+            yield from self.replace_row(replace(row, stream=self.stream, kind=RECOVER_KIND, start=row.cursor))
+        elif row.kind not in EFFECT_KINDS:
+            raise ValueError(f"cursor {self.name!r} belongs to a read model; use a new name")
+        elif row.stream != self.stream:
+            raise ValueError(f"cursor {self.name!r} belongs to all streams; leave out stream=, or use a new name")
+        return True
+
+    def save_with(self, position: int, outcome: StoredEffectEvent) -> _store.Pending | None:
+        is_unowned = self.row.kind == RECOVER_KIND and not self.row.owner  # Otherwise `_save` has more to decide.
+        return super().save_with(position, outcome) if is_unowned else None
+
+    def begin_retry(self) -> Steps[bool]:
+        """Name this handle in the row, so that the next call can count its death. That keeps no other call out.
+
+        Return `False` if the row already names a live handle.
+        """
+        if (yield from self._has_live_owner()):
+            return False
+        crashes = self.row.crashes + bool(self.row.owner)
+        yield from self.replace_row(replace(self.row, kind=RECOVER_KIND, owner=self._ctx.store.owner, crashes=crashes))
+        return True
+
+    def leave_retry(self) -> Steps[None]:
+        """Undo `begin_retry` for a retry that stays queued, so that closing this handle does not count as a death."""
+        return self.replace_row(replace(self.row, owner=0))
+
+    def _has_live_owner(self) -> Steps[bool]:
+        if not self.row.owner:
+            return False
+        return (yield from Read(lambda store: is_running(store, self.row), is_long=True))
+
+    def check(self, reader: _store.Reader) -> CursorRow:
+        """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress is no move."""
+        row = self.read(reader)
+        # The revision is not enough, because it starts again if the cursor is deleted and created.
+        if row is None or row.cursor < self.row.cursor:
+            raise CursorLostError
+        if (row.revision, row.start, row.stream) != (self.row.revision, self.row.start, self.stream):
+            raise CursorChangedError
+        if row.read_through is None and self.row.read_through is not None:  # The deferred events' rows may be gone.
+            raise CursorChangedError
+        return row
+
+    def _save(self, row: CursorRow) -> Steps[None]:
+        if _outcome(row) == _outcome(self.row):
+            if self._early_save is not None:  # It has replaced this write, which would have noticed a later move.
+                yield from Read(self.check)
+            return
+        has_consumer = self.row.kind != RECOVER_KIND and (yield from self._has_live_owner())
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            saved = self.check(reader)
+            if not self._adds_to(saved, row):
+                return _store.Write()
+            new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure, crashes=0, is_resting=False)
+            is_claimed_since = (saved.owner, saved.kind) != (self.row.owner, self.row.kind)
+            if not has_consumer and not is_claimed_since:
+                new = replace(new, kind=RECOVER_KIND, owner=0)
+            return replace(self._write(new), restored_at=self._restored_at)
+
+        result = yield from _store.Decision(decide)
+        if isinstance(result, _store.Conflict):  # A failover may have lost the position.
+            raise CursorLostError
+        self.row = row
+
+    def _adds_to(self, saved: CursorRow, new: CursorRow) -> bool:
+        """Return whether this call knows more than the stored row, which another call may have written."""
+        if new.cursor != saved.cursor:
+            return new.cursor > saved.cursor
+        if new.failure is None:  # Another call may have failed at an event that was appended after this one began.
+            return _outcome(saved) == _outcome(self.row)
+        is_delayed = saved.failure is not None and saved.failure.not_before > self._ctx.now()
+        if is_delayed and new.failure.reason == "in_flight":
+            # This call has only waited. The one that made the attempt has saved what the next call needs to know.
+            return False
+        return _outcome(new) != _outcome(saved)
+
+
+def _outcome(row: CursorRow) -> tuple[object, ...]:
+    """Return how far a round got and why it stopped. A call that only finds the same again is not worth a commit."""
+    failure = row.failure
+    if failure is None:
+        return (row.cursor,)
+    return (row.cursor, failure.key, failure.reason, failure.error, failure.not_before)

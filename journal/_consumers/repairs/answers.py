@@ -1,0 +1,216 @@
+"""What `resolve` changes for the consumer that has attempted an effect.
+
+A consumer that has not passed the effect's event reads that event again. One that has passed it never returns, so the
+event becomes a skipped one. Only an answer writes anything here, so a declined card costs nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._consumers.progress import deferred
+from journal._consumers.repairs import cursor_actions
+from journal._effects import ledger
+from journal._format import records
+from journal._format.records import ActionRow, CursorRow, OperationRecord, StoredEffectEvent
+from journal._format.tables import ANSWERED_EVENTS
+from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_row
+from journal._log.metadata import decode_metadata
+from journal._log.reading import records_at
+from journal._log.streams import read_epochs
+from journal.errors import CorruptRecordError, EffectConflictError
+from journal.values import Committed, EffectRecord
+from recovery import Stop
+
+
+def tell_consumer(
+    reader: _store.Reader,
+    before: StoredEffectEvent,
+    answer: StoredEffectEvent,
+    actor: str | None,
+    indexes: cursor_actions.Indexes,
+    *,
+    resend: bool,
+) -> _store.Write:
+    """Return the write to commit with the record `answer`. Its `Write.answer` is the new action, if there is one.
+
+    `before` is the effect's previous record. `actor` is the operator, or `None` if the program has answered. With
+    `resend`, the event's retry is queued too.
+    """
+    name = answer.consumer
+    if resend:
+        _check_resend(reader, before, indexes)
+    row = cursor_of(reader, answer)
+    if row is None:
+        return _store.Write()
+    last = cursor_actions.read_last(reader, name, answer.event_position, indexes)
+    if last is not None and last.action == "dismiss":
+        return _store.Write()
+    # `on_unresolved` may answer before each attempt. Starting the round again would then leave no delay between them.
+    will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
+    failed = deferred.read_failure(reader, name, row, answer.event_position)
+    is_in_delay = answer.at < (failed.retry_at if failed else row.active_at)
+    is_settled_by_operator = actor is not None and ledger.is_final(answer)
+    renews_retry = resend and last is not None and last.action == "retry"
+    if will_retry and not (is_in_delay or is_settled_by_operator or renews_retry):
+        return _store.Write()
+
+    # A consumer that has passed the event only in memory cannot save over a new revision, and so starts again.
+    woken = replace(row, revision=next_revision(row, answer.at))
+    if is_in_delay:  # The delay ends here, so an answer during the next round does not count as being in it.
+        woken = replace(woken, active_at=answer.at)
+    rows = [(cursor_key(name), _store.encode(woken))]
+    # A permanent failure has also kept the event's later effects from running. A program can finish that work itself.
+    leaves_work = actor is not None and (answer.phase is records.FAILED or ledger.is_permanent(before))
+    is_unread = last is None and not deferred.has_passed(reader, name, row, answer.event_position)
+    is_resend_in_group = row.read_through is not None and last is not None and last.action == "retry"
+    if is_unread or (is_resend_in_group and not leaves_work):
+        if row.read_through is not None:  # Such a consumer does not start again, so it must learn which event it is.
+            rows.append((deferred.row_key(ANSWERED_EVENTS, name, answer.event_position), b""))
+        return _store.Write(rows=rows)
+
+    if actor is None or not leaves_work:
+        return _store.Write()
+    action = _action_for_answer(reader, row, answer, last, actor=actor, resend=resend)
+    if action is None:
+        return _store.Write()
+    number = cursor_actions.read_index(reader, name, indexes).count
+    rows.append((cursor_actions.action_key(name, number), _store.encode(action)))
+    return _store.Write(rows=rows, answer=action)
+
+
+def _action_for_answer(
+    reader: _store.Reader,
+    row: CursorRow,
+    answer: StoredEffectEvent,
+    last: ActionRow | None,
+    *,
+    actor: str,
+    resend: bool,
+) -> ActionRow | None:
+    """Return the action that lists the event as skipped or queues its retry, if one has to follow `last`."""
+    event = readable_event(reader, row, answer.event_position)
+    if event is None:
+        return None
+
+    is_listed = last is not None and (last.action, last.key) == ("skip", answer.key) and cursor_actions.is_answer(last)
+    must_stay_failed = last is not None and blocks_retries(reader, last)  # A "skip" would let the later retries run.
+    if (is_listed or must_stay_failed) and not resend:
+        return None
+    # A queued retry may be running, and past this effect. A new request keeps it from being recorded as finished.
+    is_queued = last is not None and last.action == "retry"
+    return ActionRow(
+        action="retry" if is_queued or resend else "skip",
+        at=answer.at,
+        actor=actor,
+        reason=cursor_actions.ANSWERED,
+        position=answer.event_position,
+        stream=event.stream,
+        op_id=event.op_id,
+        key=answer.key,
+    )
+
+
+def _check_resend(reader: _store.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> None:
+    """Raise `EffectConflictError` unless a resend would make the consumer run an effect again."""
+    key = decode_key(entry.key)
+    row = cursor_of(reader, entry)
+    if row is None or readable_event(reader, row, entry.event_position) is None:
+        problem = f"consumer {entry.consumer!r} can no longer read its event; resolve it without resend"
+        raise EffectConflictError(key, problem)
+    last = cursor_actions.read_last(reader, entry.consumer, entry.event_position, indexes)
+    if last is None:
+        return
+    if last.action == "dismiss":
+        raise EffectConflictError(key, "its event was dismissed; resolve it without resend, and then retry the event")
+    is_answered = entry.phase is records.FAILED and entry.via is records.VIA_RESOLVE
+    if last.action == "retry" and is_answered:
+        raise EffectConflictError(key, f"its retry is already queued; let consumer {entry.consumer!r} run")
+
+
+def cursor_of(reader: _store.Reader, entry: StoredEffectEvent) -> CursorRow | None:
+    """Read the cursor of the consumer that has attempted an effect, if it still exists."""
+    row = read_row(reader, entry.consumer) if entry.consumer else None
+    # `save_cursor` clears the kind until the consumer's next round.
+    return row if row is not None and row.kind in (None, *EFFECT_KINDS) else None
+
+
+def is_event_wanted(reader: _store.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> bool:
+    """Return whether an effect's event was neither dismissed nor deleted."""
+    position = entry.event_position
+    last = cursor_actions.read_last(reader, entry.consumer, position, indexes) if entry.consumer else None
+    if last is not None and last.action == "dismiss":
+        return False
+    return any(readable_events(reader, None, [position]))
+
+
+def readable_event(reader: _store.Reader, row: CursorRow, position: int) -> OperationRecord | None:
+    """Read the event at a position, unless it was deleted or erased, or the cursor now reads another stream."""
+    return dict(readable_events(reader, row.stream, [position])).get(position)
+
+
+def readable_events(
+    reader: _store.Reader, stream: str | None, positions: Iterable[int]
+) -> Iterator[tuple[int, OperationRecord]]:
+    """Yield each position that has a `readable_event`, with that event. A page of them shares its reads."""
+    unread = iter(positions)
+    while page := list(islice(unread, _store.PAGE_RECORDS)):
+        events = {position: found.record for position, found in records_at(reader, page) if _has_data(found.record)}
+        epochs = read_epochs(reader, {event.stream for event in events.values()}) if events else {}
+        for position, event in events.items():
+            if stream in (None, event.stream) and position > epochs[event.stream].hidden_through:
+                yield position, event
+
+
+def readable_envelopes(reader: _store.Reader, stream: str | None, positions: Iterable[int]) -> Iterator[Committed]:
+    """Act like `readable_events`, but yield the form that `Schema.decode_operation` takes."""
+    for position, event in readable_events(reader, stream, positions):
+        identity = (event.stream, event.sequence, position, event.op_id, event.actor, event.at)
+        yield Committed(*identity, event.payload, epoch=event.epoch, metadata=decode_metadata(event.metadata))
+
+
+def _has_data(record: object) -> bool:
+    return isinstance(record, OperationRecord) and bool(record.payload) and not records.is_erased(record)
+
+
+def blocks_retries(reader: _store.Reader, last: ActionRow) -> bool:
+    """Return whether an event's last action keeps later retries queued. As in a walk, a refusal holds up nothing."""
+    if last.action != "failed":
+        return False
+    with contextlib.suppress(CorruptRecordError):  # A skipped event must not stop the consumer again.
+        return find_refused(reader, last.position or 0, [last.key]) is None
+    return True
+
+
+def held_stop(last: ActionRow) -> Stop:
+    """Return the stop at an event for which `blocks_retries` is true, if later events may be waiting for it."""
+    key = None if last.key is None else decode_key(last.key)
+    error = RuntimeError("the retry of this event has failed, and later events wait for it; retry or dismiss it")
+    return Stop(last.position or 0, last.stream or "", last.op_id or "", key, "failed", error)
+
+
+def find_unfinished(reader: _store.Reader, name: str, position: int, encoded_keys: Sequence[bytes]) -> bytes | None:
+    """Return the key of an event's refused effect, or else of one that a crash or an error has left in doubt."""
+    states = filter(ledger.is_open, (ledger.read_effect(reader, key) for key in encoded_keys))
+    own = (state.record.key for state in states if state and state.record.consumer == name)
+    return find_refused(reader, position, encoded_keys) or next(own, None)
+
+
+def is_unanswered(record: EffectRecord) -> bool:
+    """Return whether an effect's outcome is unknown, and no operator has reviewed its last attempt."""
+    return record.phase in ("intent", "uncertain") and record.via != "resolve"
+
+
+def find_refused(reader: _store.Reader, position: int, encoded_keys: Iterable[bytes | None]) -> bytes | None:
+    """Return the first of some keys whose effect has failed permanently for the event at a position."""
+    for key in filter(None, encoded_keys):
+        state = ledger.read_effect(reader, key)
+        if state is not None and ledger.is_unhandled(state.record) and state.record.event_position == position:
+            return key
+    return None

@@ -1,0 +1,326 @@
+"""The numbered actions on a cursor.
+
+They are its audit trail, its list of skipped events and its *fence*: a consumer records an intent only while the next
+number is unused, so it starts no effect from a position that it read before an action. For that reason the rows are
+never deleted, even with their cursor.
+
+An event's last action gives its state. After "skip", "retry" or "failed" it is *skipped*: it is listed, and cannot be
+compacted. After "dismiss" it is neither. A walk passes it in all four cases, so that only a retry runs it.
+
+A "pause" concerns no event. Its fence stops the running events, and no reader starts another before a "resume".
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Container, Iterable
+from typing import Final
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._consumers.progress import deferred
+from journal._core.requests import Context, Log, Steps
+from journal._core.rows import get_all
+from journal._effects import ledger
+from journal._format.packing import name_key
+from journal._format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent
+from journal._format.tables import CURSOR_ACTIONS
+from journal._log import cursors
+from journal._log.cursors import cursor_key, next_revision, read_row
+from journal._log.streams import read_epochs
+from journal.errors import CorruptRecordError
+from journal.values.admin import CursorAction
+
+Change = tuple[*tuple[ActionRow, ...], CursorRow | None]
+"""One or more actions, and the cursor's new row or `None` to delete it."""
+
+ANSWERED: Final = "its effect was resolved"
+"""The reason of an action of `resolve`. The operator's words are only in the effect's record, for `erase_effect`."""
+
+_LISTED_MAX: Final = 1_000
+"""The actions that a status lists. Giving up a stream stores one for each of its events."""
+_LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
+
+
+class Listing(msgspec.Struct, frozen=True):
+    """What a status lists for one revision of a cursor: the newest actions, and the last one of each skipped event."""
+
+    revision: int
+    actions: tuple[CursorAction, ...]
+    skipped: list[ActionRow]
+
+
+class ActionIndex(msgspec.Struct, frozen=True):
+    """A summary of a cursor's first `count` actions. Rounds, operators and reports share it, and read only the rest.
+
+    Attributes:
+        newest: The last of these actions.
+        numbers: The number of each event's last action, by the event's position.
+        passed: The positions of the skipped and dismissed events. Some may have been deleted or erased since.
+        skipped: Those of them that were not dismissed.
+        queued: Those whose retry is queued.
+        failed: Those whose retry has failed. A round removes the ones that hold up no other retry.
+        pause: The action that has paused the cursor, unless it was resumed since.
+        listing: The result of `read_listing`, if that was called since the last action.
+    """
+
+    count: int = 0
+    newest: ActionRow | None = None
+    numbers: dict[int, int] = {}
+    passed: frozenset[int] = frozenset()
+    skipped: frozenset[int] = frozenset()
+    queued: frozenset[int] = frozenset()
+    failed: frozenset[int] = frozenset()
+    pause: ActionRow | None = None
+    listing: Listing | None = None
+
+
+Indexes = dict[str, ActionIndex]
+"""A cache by cursor name, which each read updates. A decision may see uncommitted actions, so it must use a copy."""
+
+
+def action_key(name: str, number: int) -> bytes:
+    """Return the key of a cursor's action. The first has the number 0."""
+    return CURSOR_ACTIONS + name_key(name) + _store.pack_u64(number)
+
+
+def _name_in(key: bytes) -> str:
+    """Return the name from which `action_key` made a key."""
+    return key[len(CURSOR_ACTIONS) + 1 : -8].decode()
+
+
+def read_actions(reader: _store.Reader, name: str, first: int = 0) -> list[ActionRow]:
+    """Read a cursor's actions from a number on, oldest first."""
+    rows = _store.scan_range(reader, action_key(name, first), _store.prefix_end(CURSOR_ACTIONS + name_key(name)))
+    return [_store.decode_row(row, ActionRow) for row in rows]
+
+
+def read_index(reader: _store.Reader, name: str, indexes: Indexes) -> ActionIndex:
+    """Return a cursor's current index. Read only the actions that the one in `indexes` lacks."""
+    index = indexes.get(name, ActionIndex())
+    actions = read_actions(reader, name, max(index.count - 1, 0))
+    if index.count and actions[:1] == [index.newest]:
+        actions = actions[1:]
+    elif index.count:  # A failover has lost that action, or its reason was erased.
+        index = ActionIndex()
+        actions = read_actions(reader, name)
+    index = _extend(reader, index, actions)
+    indexes[name] = index
+    return index
+
+
+def read_listing(reader: _store.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
+    """Return a cursor's actions. Read them again only for a new revision, which may have erased any of the reasons."""
+    index = read_index(reader, name, indexes)
+    listing = index.listing
+    if listing is None or listing.revision != revision:
+        actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
+        skipped = read_lasts(reader, name, index.skipped, index)
+        listing = Listing(revision, tuple(map(action_of, actions)), list(skipped.values()))
+        indexes[name] = replace(index, listing=listing)
+    return listing
+
+
+def _extend(reader: _store.Reader, index: ActionIndex, actions: list[ActionRow]) -> ActionIndex:
+    if not actions:
+        return index
+    kept = index
+    numbers: dict[int, int] = {}
+    for number, each in enumerate(actions, index.count):
+        if each.action == "delete":
+            kept = ActionIndex()
+            numbers = {}
+        elif each.action in ("pause", "resume"):
+            kept = replace(kept, pause=each if each.action == "pause" else None)
+        elif each.position and each.stream:
+            numbers[each.position] = number
+    passed = read_passed(reader, actions)
+    skipped = [position for position, last in passed.items() if last.action != "dismiss"]
+    queued = [position for position, last in passed.items() if last.action == "retry"]
+    failed = [position for position, last in passed.items() if last.action == "failed"]
+    return ActionIndex(
+        count=index.count + len(actions),
+        newest=actions[-1],
+        numbers=kept.numbers | numbers,
+        passed=kept.passed.difference(numbers).union(passed),
+        skipped=kept.skipped.difference(numbers).union(skipped),
+        queued=kept.queued.difference(numbers).union(queued),
+        failed=kept.failed.difference(numbers).union(failed),
+        pause=kept.pause,
+    )
+
+
+def read_skipped(reader: _store.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
+    """Return the entries of `read_passed` that were not dismissed."""
+    return {position: last for position, last in read_passed(reader, actions).items() if last.action != "dismiss"}
+
+
+def read_passed(reader: _store.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
+    """Return the last action for each skipped or dismissed event that can still be read, in order of position."""
+    if not actions:
+        return {}
+    start = max((number for number, each in enumerate(actions) if each.action == "delete"), default=0)
+    last = {(each.position, each.stream): each for each in actions[start:] if each.position and each.stream}
+    epochs = read_epochs(reader, {stream for _, stream in last}) if last else {}
+    return {
+        position: each
+        for (position, stream), each in sorted(last.items())
+        if each.action != "ran" and each.reason and position > epochs[stream].hidden_through
+    }
+
+
+def read_last(reader: _store.Reader, name: str, position: int, indexes: Indexes) -> ActionRow | None:
+    """Return one entry of `read_passed`."""
+    return read_lasts(reader, name, [position], read_index(reader, name, indexes)).get(position)
+
+
+def read_lasts(reader: _store.Reader, name: str, positions: Iterable[int], index: ActionIndex) -> dict[int, ActionRow]:
+    """Return the entries of `read_passed` for some events."""
+    keys = [action_key(name, index.numbers[position]) for position in positions if position in index.numbers]
+    return read_passed(reader, [_store.decode_row(row, ActionRow) for row in get_all(reader, keys).values() if row])
+
+
+def is_dismissed(reader: _store.Reader, name: str, position: int, indexes: Indexes) -> bool:
+    """Return whether an event's last action has dismissed it, even if the event has been deleted since."""
+    number = read_index(reader, name, indexes).numbers.get(position)
+    if number is None:
+        return False
+    last = _store.read_value(reader, action_key(name, number), ActionRow)
+    return last is not None and last.action == "dismiss"
+
+
+def is_answer(action: ActionRow | CursorAction) -> bool:
+    """Return whether `resolve` has recorded an action. Only the stored reason shows that, so its text cannot change."""
+    return action.reason == ANSWERED
+
+
+def needs_operator(last: CursorAction) -> bool:
+    """Return whether an operator has begun to repair a skipped event, and nothing will finish the repair."""
+    return last.action == "failed" or (last.action == "skip" and is_answer(last))
+
+
+def first_skip(reader: _store.Reader, name: str, stream: str) -> int | None:
+    """Return the position of a stream's first skipped event."""
+    skipped = read_skipped(reader, read_actions(reader, name))
+    return next((position for position, last in skipped.items() if last.stream == stream), None)
+
+
+def holds_event(reader: _store.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
+    """Return whether an effect holds up its event, or a queued retry of that event."""
+    if entry.phase is ACCEPTED or not entry.event_position:
+        return False
+    if not entry.consumer:  # Without a name, the caller of `recover` chooses where it starts.
+        return True
+    if skipped := read_last(reader, entry.consumer, entry.event_position, {} if indexes is None else indexes):
+        return skipped.action == "retry"
+    row = read_row(reader, entry.consumer)
+    return row is not None and not deferred.has_passed(reader, entry.consumer, row, entry.event_position)
+
+
+def check_deletable(reader: _store.Reader, name: str) -> None:
+    """Raise if deleting a cursor would give up skipped events, or end its pause."""
+    index = read_index(reader, name, {})
+    if index.pause is not None:
+        raise ValueError(f"consumer {name!r} is paused; resume it before you delete its cursor")
+    if index.skipped:
+        raise ValueError(
+            f"consumer {name!r} has skipped events ({len(index.skipped):,}); retry them, "
+            "or give them up with `journal cursor --delete --force`"
+        )
+
+
+def commit(
+    name: str, choose: Callable[[_store.Reader], Change | None], restored_at: int | None, indexes: Indexes
+) -> Steps[int]:
+    """Store and log the change that `choose` returns. Return its number of actions, or 0 if `restored_at` is stale."""
+
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        change = choose(reader)
+        if change is None:
+            return _store.Write()
+        *actions, row = change
+        numbered = enumerate(actions, read_index(reader, name, indexes.copy()).count)
+        rows = _cursor_rows(reader, name, row, actions)
+        rows += [(action_key(name, number), _store.encode(action)) for number, action in numbered]
+        return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP, answer=actions, restored_at=restored_at)
+
+    result = yield from _store.Decision(decide)
+    if isinstance(result, _store.Conflict) or result.write.answer is None:
+        return 0
+    for action in result.write.answer:
+        yield log_line(name, action)
+    return len(result.write.answer)
+
+
+def _cursor_rows(reader: _store.Reader, name: str, row: CursorRow | None, actions: list[ActionRow]) -> deferred.Rows:
+    """Return the rows to commit with some actions. If the first is a retry, it also ends a provider's delay."""
+    if row is None:
+        return [(cursor_key(name), None)]
+    if row.failure is not None and row.failure.position in (action.position for action in actions):
+        row = replace(row, failure=None)
+    first = actions[0]
+    crashes = row.crashes if first.action == "pause" else 0  # A pause must not hide that its processes were dying.
+    row = replace(row, revision=next_revision(row, first.at), crashes=crashes)
+    ended = deferred.end_delays(reader, name, row, first.position) if first.action == "retry" else []
+    return [(cursor_key(name), _store.encode(row)), *ended]
+
+
+def log_line(name: str, action: ActionRow) -> Log:
+    """Return the log line for an action that was stored."""
+    fields = {field: getattr(action, field) for field in _LOGGED}
+    return Log("info", "cursor_action", {"consumer": name, "action_at": action.at, **fields})
+
+
+def delete_cursor(ctx: Context, name: str) -> Steps[None]:
+    """Delete a saved cursor. That of `recover` leaves an action, or its name could start again at the beginning."""
+    cursor_key(name)  # Reject an invalid name before the commit.
+
+    def choose(reader: _store.Reader) -> Change | None:
+        row = None
+        with contextlib.suppress(CorruptRecordError):
+            row = read_row(reader, name)
+        if row is None or row.kind != cursors.RECOVER_KIND:
+            return None
+        check_deletable(reader, name)
+        action = ActionRow(action="delete", actor="program", reason="delete_cursor()", at=ctx.now())
+        return replace(action, previous=row.cursor), None
+
+    if not (yield from commit(name, choose, None, {})):
+        yield from cursors.delete_cursor(name, check_deletable)
+    yield from deferred.delete_void_rows(name)
+
+
+def erase_reasons(
+    stream: str, positions: Container[int | None], at: int, reader: _store.Reader, _: object
+) -> _store.Write:
+    """Return the write that clears the reasons of the actions on some events, which are then not listed as skipped."""
+    actions = {row.key: _store.decode_row(row, ActionRow) for row in _store.scan_all(reader, CURSOR_ACTIONS)}
+    erased = {key: each for key, each in actions.items() if each.stream == stream and each.position in positions}
+    rows = [(key, _store.encode(replace(each, reason=""))) for key, each in erased.items()]
+    for name in sorted({_name_in(key) for key in erased}):
+        rows += revised_rows(reader, name, at)
+    return _store.Write(rows=rows)
+
+
+def revised_rows(reader: _store.Reader, name: str, at: int) -> list[tuple[bytes, bytes]]:
+    """Return a cursor's row with a new revision, if it exists.
+
+    Commit it with the removal of a skipped event, so that a running consumer starts the retries that waited for it.
+    """
+    row = read_row(reader, name)
+    return [(cursor_key(name), _store.encode(replace(row, revision=next_revision(row, at))))] if row else []
+
+
+def action_of(row: ActionRow) -> CursorAction:
+    """Return the public form of an action."""
+    return CursorAction(**asdict(row) | {"key": None if row.key is None else decode_key(row.key)})
+
+
+def needs_force(name: str, row: CursorRow, through: int, entry: StoredEffectEvent) -> bool:
+    """Return whether an unfinished effect may have happened, and a move of the cursor to `through` would pass it."""
+    is_passed = entry.consumer in (name, "") and row.cursor < entry.event_position <= through
+    is_blocking = row.failure is not None and entry.key == row.failure.key
+    return (is_passed or is_blocking) and ledger.may_have_happened(entry)

@@ -1,0 +1,84 @@
+"""What a running consumer, or a call of `recover`, knows about the actions on its cursor."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._consumers.repairs import answers, cursor_actions
+from journal._core.requests import Context
+from journal._format.records import ActionRow
+
+RETRY_CRASHES_MAX: Final = 3
+"""The retry of a skipped event fails once this many owners have died since it was requested. It may be the cause."""
+
+
+class KnownActions:
+    """The actions as they were at the last `read`.
+
+    Attributes:
+        index: Their summary.
+        fence: The `EffectCall.fence` that makes an intent fail after a further action.
+    """
+
+    def __init__(self, ctx: Context, name: str, stream: str | None) -> None:
+        self.index = cursor_actions.ActionIndex()
+        self.fence = b""
+        self._ctx = ctx
+        self._name = name
+        self._stream = stream
+        self._cache = ctx.action_indexes
+        self._skips: list[int] = []
+
+    def read(self, reader: _store.Reader) -> None:
+        """Read the new actions, and make intents fail after a further one."""
+        self._cache = self._ctx.action_indexes  # After a failover, this is another one.
+        index = cursor_actions.read_index(reader, self._name, self._cache)
+        if index.passed is not self.index.passed:
+            self._skips = sorted(index.passed)
+        self.index = index
+        self.fence = cursor_actions.action_key(self._name, index.count)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether an operator has paused the cursor."""
+        return self.index.pause is not None
+
+    def read_last(self, position: int, reader: _store.Reader) -> ActionRow | None:
+        """Return the last action on an event, if it is skipped or dismissed."""
+        return cursor_actions.read_last(reader, self._name, position, {self._name: self.index})
+
+    def next_skip(self, after: int) -> int | None:
+        """Return the position of the next skipped or dismissed event."""
+        index = bisect_right(self._skips, after)
+        return self._skips[index] if index < len(self._skips) else None
+
+    def is_wanted(self, position: int, cursor: int) -> bool:
+        """Return whether an event has to run unless it has settled: it is queued, or unread and not skipped."""
+        if position in self.index.passed:
+            return position in self.index.queued
+        return position > cursor
+
+    def read_retries(self, positions: Iterable[int], reader: _store.Reader) -> Iterator[tuple[int, ActionRow]]:
+        """Yield those of some events whose retry is queued, or has failed and holds up others, with the last action."""
+        # There may be many actions since `read`. Unlike `read_last`, this reads them only once.
+        current = cursor_actions.read_index(reader, self._name, self._cache)
+        for position in sorted(positions):
+            last = cursor_actions.read_lasts(reader, self._name, [position], current).get(position)
+            # Without a last action, the event was deleted or erased, or another call has run it.
+            if last is None or not (last.action == "retry" or answers.blocks_retries(reader, last)):
+                self._drop(position)
+            elif self._stream in (None, last.stream):
+                yield position, last
+
+    def _drop(self, position: int) -> None:
+        """Keep `read_retries` from being asked about an event again before its next action."""
+        index = self.index
+        if position not in index.queued and position not in index.failed:
+            return
+        self.index = replace(index, queued=index.queued - {position}, failed=index.failed - {position})
+        self._cache[self._name] = self.index

@@ -1,0 +1,235 @@
+"""The rounds of a single worker and of a named `recover`. Each retries skipped events, and walks the unread ones."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import Literal
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import encode_key
+from journal._consumers import recover
+from journal._consumers.events.round_source import CursorSource, RoundSource
+from journal._consumers.events.source import log_line, masked
+from journal._consumers.events.unfinished_effects import ConsumerEffects, RetriedEffects
+from journal._consumers.loop import RESTART, Restart
+from journal._consumers.progress import deferred, delays, failures
+from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.progress.lag import check_beginning, has_had_events
+from journal._consumers.progress.positions import WalkPositions
+from journal._consumers.progress.shared_cursor import SharedCursor
+from journal._consumers.recover import with_cursor
+from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs.known_actions import RETRY_CRASHES_MAX, KnownActions
+from journal._core.requests import Context, Log, Read, RoundAbortedError, Steps, is_outage
+from journal._core.validation import check_choice
+from journal._format.records import ActionRow
+from journal._log import outbox, reading
+from journal._log.cursors import RECOVER_KIND
+from journal._log.hooks import Hooks
+from journal._log.restores import unconfirmed_restore
+from journal._support.redaction import error_text
+from journal.values import Committed
+from recovery import Settled, Stop
+from recovery.intents import OUTCOMES
+from recovery.source import WalkOptions
+from recovery.walker import Walker
+
+Start = Literal["beginning", "end"]
+
+
+class EffectRounds:
+    """Runs the effects of the events after a saved cursor. The caller saves how each round has ended.
+
+    Attributes:
+        actions: The caller reads them before the first round, and starts none while they show a pause.
+    """
+
+    def __init__(
+        self, ctx: Context, hooks: Hooks, cursor: CursorView, options: WalkOptions[Committed], start: Start | None
+    ) -> None:
+        self._ctx = ctx
+        self._hooks = hooks
+        self._cursor = cursor
+        self._options = recover.prepare_options(ctx, options)
+        self._start = None if start is None else check_choice(start, "start", "beginning", "end")
+        self._counts = dict.fromkeys(OUTCOMES, 0)  # the sums of all walks
+        self.actions = KnownActions(ctx, cursor.name, cursor.stream)
+        self._retried = RetriedEffects(ctx, options.on_orphaned, cursor.name)
+
+    def create_cursor(self) -> Steps[None]:
+        """Create the cursor of a new name, at the position that `start` selects."""
+        cursor = self._cursor
+        yield from outbox.drain(self._ctx, self._hooks)  # These events are from the past too.
+        position = 0
+        if self._start == "end":
+            position = int((yield from Read(reading.head)))  # A `Cursor` cannot be stored.
+            if restore := (yield from unconfirmed_restore(self._ctx)):
+                position = restore.head  # The restore may have lost the cursor.
+        elif self._start == "beginning":
+            yield from Read(partial(check_beginning, name=cursor.name, stream=cursor.stream))
+        # Another process may have created the cursor, and then appended the first event.
+        elif (
+            yield from Read(lambda store: has_had_events(store, cursor.stream) and not cursor.read(store), is_long=True)
+        ):
+            raise ValueError(
+                f"consumer {cursor.name!r} is new, but there are events already; pass start='beginning' to handle "
+                "them or start='end' to skip them, or use its old name if it was renamed"
+            )
+        yield from cursor.create(position)
+
+    def advance(self, *, is_first: bool) -> Steps[Stop | Restart | None]:
+        """Run one round, and update the cursor's `position`. The round after `actions.read` is the first."""
+        cursor = self._cursor
+        if ending := (yield from self._run_first_retry()):
+            return ending
+        # Before a later round, the caller has waited for the delay itself.
+        if is_first and (stop := (yield from self._remembered_stop())):
+            return stop
+        cursor.begin_round()
+        while True:
+            # A walk ends before a skipped event, which may be unreadable or end the process.
+            skip = self.actions.next_skip(cursor.position)
+            through = sys.maxsize if skip is None else skip - 1
+            settled, _ = yield from self._walk(cursor.position, through, self._options, next_skip=skip)
+            cursor.position = int(settled)
+            if cursor.position != skip:
+                yield from self._pass_settled(through)
+                return settled.stopped
+            if skip in self._retries():  # It is due now, so the next round begins with it.
+                yield from cursor.save()
+                return RESTART
+
+    def has_retries(self) -> bool:
+        """Return whether any skipped event can run, or may hold up others."""
+        return bool(self._retries())
+
+    def _may_have_followers(self) -> bool:
+        """Return whether a consumer with several workers may be keeping later events behind a skipped event's retry."""
+        return self._cursor.row.read_through is not None
+
+    def _retries(self) -> frozenset[int]:
+        """Return the skipped events that can run or hold up others. Mostly, a failed retry holds up only retries."""
+        index = self.actions.index
+        return index.queued | index.failed if index.queued or self._may_have_followers() else frozenset()
+
+    def _run_first_retry(self) -> Steps[Stop | Restart | None]:
+        """Attempt the first queued retry in log order, unless it has to wait. Return `None` to let the round go on."""
+        # A retry must not overtake unread events.
+        positions = [position for position in self._retries() if position <= self._cursor.position]
+        if not positions:
+            return None
+        found = yield from Read(lambda store: next(self.actions.read_retries(positions, store), None), is_long=True)
+        if found is None:
+            return None
+        position, last = found
+        if last.action != "retry":
+            return answers.held_stop(last) if self._may_have_followers() else None
+        ending = yield from self._retry_skipped(position, last)
+        if ending is None and self._options.must_stop():
+            return Stop(position, last.stream or "", last.op_id or "", None, "timeout")
+        return ending
+
+    def _pass_settled(self, through: int) -> Steps[None]:
+        """Move past the events up to a position that a consumer with several workers has settled."""
+        cursor = self._cursor
+        if cursor.position < min(cursor.row.read_through or 0, through):
+            read = partial(deferred.settled_through, name=cursor.name, row=cursor.row, cursor=cursor.position)
+            position = yield from Read(read, is_long=True)
+            yield from Read(cursor.check)  # Otherwise the rows may have become void, and some may be gone.
+            cursor.position = min(position, through)
+
+    def _remembered_stop(self) -> Steps[Stop | None]:
+        """Return the cursor's last stop again, if the delay of its `RetryAfter` has not ended."""
+        cursor, failure = self._cursor, self._cursor.row.failure
+        if failure is None or not failure.not_before or failure.position:  # The source checks one with a position.
+            return None
+
+        def read_stop(reader: _store.Reader) -> Stop | None:
+            event = reading.Scan(reader, cursor.row.stream, cursor.row.cursor).first()
+            return None if event is None else delays.read_stop(reader, event, failure, self._ctx.now())
+
+        stop = yield from Read(read_stop, is_long=True)
+        if stop is not None:
+            yield from outbox.drain(self._ctx, self._hooks)  # A walk would have done so, and other readers may wait.
+            yield log_line(Settled(cursor.position, stop, stream=cursor.stream), cursor.name)
+        return stop
+
+    def _walk(
+        self,
+        after: int,
+        through: int,
+        options: WalkOptions[Committed],
+        *,
+        is_retry: bool = False,
+        next_skip: int | None = None,
+    ) -> Steps[tuple[Settled, WalkPositions]]:
+        """Settle the events between two positions as `recover` does, but in this consumer's name."""
+        ctx, cursor, fence = self._ctx, self._cursor, self.actions.fence
+        if is_retry:
+            source = CursorSource(ctx, self._hooks, options, self._retried, cursor=cursor, fence=fence)
+        else:
+            unfinished = ConsumerEffects(ctx, options.on_orphaned, cursor.name)
+            source = RoundSource(ctx, self._hooks, options, unfinished, cursor=cursor, fence=fence)
+        start = yield from source.seek(after, through)
+        settled = yield from Walker(source, start, with_cursor(options, cursor), always_reports=True).walk()
+        result = yield from source.finish(settled, next_skip)
+        for name in OUTCOMES:
+            self._counts[name] += getattr(settled, name)
+        return result, source.describe(settled)
+
+    def _retry_skipped(self, position: int, due: ActionRow) -> Steps[Stop | Restart | None]:
+        """Make one attempt at a skipped event. Return `RESTART` if its result was stored, so that it left the queue."""
+        name, restored_at = self._cursor.name, self._ctx.store.restored_at
+        has_run, stop = False, None
+        if self._cursor.row.crashes < RETRY_CRASHES_MAX:
+            has_run, stop = yield from self._attempt(position, due)
+        if stop is not None and (stop.reason == "timeout" or self._may_have_followers()):
+            return stop
+        if stop is not None and failures.awaits_confirmation(stop):  # Nothing was attempted, so the retry stays queued.
+            return stop
+        if stop is not None:  # The round goes on, so its caller never learns of this failure.
+            failures.report(self._ctx, name, stop)
+        is_running_elsewhere = stop is not None and stop.reason == "in_flight"
+        # A stored result would stop another call with this name before its later effects. A consumer stores one
+        # anyway, because its round may never end, and nothing would then bring it back to a queued retry.
+        if is_running_elsewhere and isinstance(self._cursor, SharedCursor):
+            return None
+        key = None if stop is None or stop.key is None else encode_key(stop.key)
+        if key is None and not has_run:
+            key = yield from Read(partial(self._find_unfinished, position), is_long=True)
+        result = replace(due, action="ran" if has_run else "failed", at=self._ctx.now(), key=key)
+
+        def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+            last = self.actions.read_last(position, reader)
+            row = self._cursor.read(reader)
+            if row is not None and row.kind == RECOVER_KIND:  # See `SharedCursor.begin_retry`.
+                row = replace(row, owner=0)
+            return (result, row) if last == due else None
+
+        yield from cursor_actions.commit(name, choose, restored_at, {name: self.actions.index})
+        return RESTART
+
+    def _find_unfinished(self, position: int, reader: _store.Reader) -> bytes | None:
+        keys = self._retried.read(self._cursor.stream, position, reader.head(), reader).get(position, [])
+        return answers.find_unfinished(reader, self._cursor.name, position, keys)
+
+    def _attempt(self, position: int, due: ActionRow) -> Steps[tuple[bool, Stop | None]]:
+        """Run one event. Return whether all its effects have settled without a refusal, and any stop."""
+        options = replace(self._options, stream=due.stream, progress=None)
+        try:
+            settled, walk = yield from self._walk(position - 1, position, options, is_retry=True)
+        except RoundAbortedError:
+            raise
+        except Exception as error:
+            if is_outage(self._ctx, error):
+                raise
+            # A skipped event must not stop the consumer again.
+            text = error_text(error, self._ctx.redact)
+            yield Log(
+                "warning", "consumer_failed", {"consumer": self._cursor.name, "position": position, "error": text}
+            )
+            return False, masked(self._ctx, Stop(position, due.stream or "", due.op_id or "", None, "failed", error))
+        return walk.settled_through == position and not settled.failed_permanently, settled.stopped

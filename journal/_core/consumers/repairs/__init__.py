@@ -1,8 +1,0 @@
-"""What an operator's actions store for a cursor, so that its consumer follows them.
-
-The actions themselves are in `journal.admin`, and in `journal._core.operator` for `resolve`.
-
-    cursor_actions  the numbered rows of skip, retry, dismiss and move, in the table `CURSOR_ACTIONS`
-    known_actions   a running consumer's view of those rows
-    answers         wakes a consumer, or lists its event as skipped, when one of its effects is resolved
-"""

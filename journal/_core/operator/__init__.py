@@ -1,7 +1,0 @@
-"""The decisions of an operator that `Journal` offers.
-
-    resolution    resolves or clears an effect
-    confirmation  reports and confirms a restore
-
-The other actions of operators are in `journal.admin._actions`.
-"""

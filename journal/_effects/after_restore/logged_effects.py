@@ -1,0 +1,221 @@
+"""Remembers the effects that the old log files show but the restored journal lacks, until they are recorded again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import takewhile
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import key_text, keys_with_text
+from journal._core.requests import Context
+from journal._effects import ledger
+from journal._effects.reading import read_events
+from journal._format.records import (
+    ACCEPTED,
+    CLEARED,
+    IDEMPOTENT,
+    INTENT,
+    LATE,
+    TIMERS_LEVEL,
+    VIA_RESOLVE,
+    VIA_RUN,
+    LoggedEffectRow,
+    StoredEffectEvent,
+)
+from journal.errors import Key
+
+_BY_CAUTION: Final = ("not-performed", "started", "succeeded")
+"""If two readings of the logs end with the same line but disagree, the outcome that comes later here applies."""
+
+
+class RowKeys(NamedTuple):
+    """The keys that an effect's row can have. An acknowledgement moves the row, so that a guard can detect it."""
+
+    unacknowledged: bytes
+    acknowledged: bytes
+
+
+def row_keys(text: str) -> RowKeys:
+    """Return the possible keys of an effect's row, given the effect's key as the logs spell it."""
+    key = _store.LOGGED_EFFECTS + _store.digest(text.encode())
+    return RowKeys(key, key + b"/acknowledged")
+
+
+def _storing(effect: LoggedEffectRow) -> dict[bytes, bytes | None]:
+    """Return the changes that make `effect` the only row of its key."""
+    keys = row_keys(effect.key)
+    if effect.acknowledgement:
+        return {keys.unacknowledged: None, keys.acknowledged: _store.encode(effect)}
+    return {keys.unacknowledged: _store.encode(effect), keys.acknowledged: None}
+
+
+def acknowledge(texts: list[str], note: str, reader: _store.Reader, _: object) -> _store.Write:
+    """Return the write that acknowledges those of some effects that are missing. Its answer lists their new rows."""
+    rows = reader.get([row_keys(text).unacknowledged for text in texts])
+    effects = [decode(row) for row in rows if row is not None]
+    head = int(reader.head())  # This makes the acknowledgement newer than any further lines from the lost period.
+    acknowledged = [replace(each, acknowledgement=note, position=head) for each in effects if each.is_missing]
+    changes = [change for each in acknowledged for change in _storing(each).items()]
+    # 1.0.0rc6 would not find the moved row, and would repeat the effect.
+    return _store.Write(rows=changes, answer=acknowledged, level=TIMERS_LEVEL if acknowledged else 0)
+
+
+def is_acknowledged(logged: LoggedEffectRow | None) -> bool:
+    """Return whether an operator has dealt with the loss of an effect, and so may have undone it."""
+    return logged is not None and bool(logged.acknowledgement)
+
+
+def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -> _store.Write:
+    """Return the write that stores logged effects, except those of which the journal has later knowledge.
+
+    Its answer lists the keys that succeeded before the restore, and have run again without being idempotent.
+    The write makes each of them a known duplicate.
+    """
+    related = _read_related(reader, effects)
+    new_rows: dict[bytes, bytes | None] = {}
+    repeated = []
+    late_successes = []
+    for logged in effects:
+        effect = logged
+        is_known = False
+        for row in related[logged.key]:
+            if row.key.startswith(_store.LOGGED_EFFECTS):
+                effect = _merge(decode(row), logged)
+            elif row.key.startswith(_store.PRUNED):
+                is_known = True
+            elif ledger.is_handled(row.record):  # No call will record it again.
+                is_known = True
+                if effect.outcome == "succeeded":
+                    late_successes += _unreported_success(reader, row)
+            elif _supersedes(reader, row, effect):
+                is_known = True
+                if _was_repeated(reader, row, effect):
+                    repeated.append(effect.key)
+                    late_successes += _unreported_success(reader, row)
+        if not is_known:
+            new_rows |= _storing(effect)
+    # 1.0.0rc6 would record a handled failure again as one that can be resent, and overlook an acknowledged row.
+    level = TIMERS_LEVEL if any(each.handled_failure or each.acknowledgement for each in effects) else 0
+    return _store.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated, level=level)
+
+
+def _read_related(reader: _store.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[_store.Row]]:
+    """Return each key's earlier row, followed by its state or tombstone. One read fetches the whole batch."""
+    wanted = []
+    for effect in effects:
+        wanted += [(effect.key, key) for key in row_keys(effect.key)]
+        for encoded_key in keys_with_text(effect.key):
+            wanted += [(effect.key, key) for key in ledger.row_keys(encoded_key)]
+    rows = reader.get([key for _, key in wanted])
+    related: dict[str, list[_store.Row]] = {effect.key: [] for effect in effects}
+    for (text, _), row in zip(wanted, rows, strict=True):
+        if row is not None:
+            related[text].append(row)
+    return related
+
+
+def _was_repeated(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
+    has_run = state.record.via is VIA_RUN and ledger.may_have_happened(state.record)
+    if not has_run or effect.outcome != "succeeded" or state.record.guarantee is IDEMPOTENT:
+        return False
+    return not any(_allows_repeat(row.record) for row in read_events(reader, state) if row.position > effect.position)
+
+
+def _allows_repeat(event: StoredEffectEvent) -> bool:
+    """Return whether a record shows that any further run is deliberate. After "result-lost", one needs a `resolve`."""
+    reasons = ("result-lost", "success-denied", "acknowledged-lost", ledger.REPEATS_SUCCESS)
+    return event.phase is CLEARED or event.reason in reasons
+
+
+def _unreported_success(reader: _store.Reader, state: ledger.State) -> list[StoredEffectEvent]:
+    """Return the record that makes an effect a known duplicate, unless it exists."""
+    late = late_success(state.record)
+    return [] if any(reader.get(_store.index_keys(late))) else [late]
+
+
+def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
+    """Build the record of a logged success that `entry` does not account for. The lost attempt has no owner."""
+    return replace(entry, phase=LATE, previous=0, owner=0, proof=None, reason=ACCEPTED.label)
+
+
+def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
+    """Return whether an effect was accepted or attempted after its logged attempt. Refused attempts do not count."""
+    events = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
+    if effect.failure and any(map(ledger.is_permanent, events)):  # The failure has been recorded again.
+        return True
+    if any(event.reason == "acknowledged-lost" for event in events):  # Its intent may be in the backup.
+        return True
+    was_decided = any(event.phase is CLEARED or event.via is VIA_RESOLVE for event in events)
+    was_only_refused = not was_decided and not ledger.may_have_happened(state.record)
+    return not was_only_refused and any(event.phase in (INTENT, ACCEPTED) for event in events)
+
+
+def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
+    """Combine two readings of the logs, each of which may lack lines. A refusal does not undo a success."""
+    earlier, later = sorted(
+        (stored, logged), key=lambda row: (row.position, row.is_overruled, _BY_CAUTION.index(row.outcome))
+    )
+    outcome = later.outcome
+    failure = later.failure
+    acknowledgement = later.acknowledgement
+    if earlier.position == later.position:
+        failure = failure or earlier.failure
+        acknowledgement = stored.acknowledgement or logged.acknowledgement
+    is_refusal = outcome == "not-performed" and not later.is_overruled
+    is_retry = outcome == "started" and not later.is_overruled
+    if earlier.outcome == "succeeded" and (is_refusal or is_retry):
+        outcome = earlier.outcome
+    stays_open = earlier.may_have_happened and is_refusal and not failure
+    return replace(
+        later,
+        outcome=outcome,
+        not_before=min(stored.not_before, logged.not_before),
+        is_overruled=stored.is_overruled or logged.is_overruled,
+        failure=failure if outcome == "not-performed" else "",
+        has_open_attempt=later.has_open_attempt or stays_open,
+        is_failure_in_doubt=stored.is_failure_in_doubt or logged.is_failure_in_doubt,
+        handled_failure=later.handled_failure or earlier.handled_failure,
+        acknowledgement=acknowledgement,
+    )
+
+
+def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _store.Write) -> _store.Write:
+    """Make a write that records an effect also remove the effect's row, which the caller has read as `logged`."""
+    if logged is None and not ctx.store.is_restored:
+        return write
+    keys = row_keys(key_text(key))
+    if is_acknowledged(logged):
+        write.rows = (*write.rows, (keys.acknowledged, None))
+        return write
+    # An operator may refund and acknowledge the effect while the caller looks it up. Without this guard, the caller
+    # would then record the refunded charge as paid.
+    write.guards[keys.acknowledged] = 0
+    if logged is None:  # If further logs have named the effect since, the caller has to read its row.
+        write.guards[keys.unacknowledged] = 0
+    else:
+        write.rows = (*write.rows, (keys.unacknowledged, None))
+    return write
+
+
+def decode(row: _store.Row) -> LoggedEffectRow:
+    """Decode the row of a logged effect, or raise `CorruptRecordError`."""
+    return _store.decode_row(row, LoggedEffectRow)
+
+
+def pick(rows: Iterable[_store.Row | None]) -> LoggedEffectRow | None:
+    """Decode the row that was found at one of an effect's `row_keys`, or return `None`."""
+    return next((decode(row) for row in rows if row is not None), None)
+
+
+def has_lost_success(store: _store.Store, key: Key) -> bool:
+    """Return whether the old logs show a success that the effect's own records don't account for yet."""
+    logged = read_row(store, key) if store.is_restored else None
+    return logged is not None and logged.outcome == "succeeded"
+
+
+def read_row(reader: _store.Reader, key: Key) -> LoggedEffectRow | None:
+    """Return the row of an effect, or `None` if it has none."""
+    return pick(reader.get(list(row_keys(key_text(key)))))

@@ -1,0 +1,148 @@
+"""Reads whether an effect may already have run in the period that a restore has lost.
+
+`journal._effects.after_restore.rules` decides from these facts what the call does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from journal import _store
+from journal._codec.keys import key_text
+from journal._core.requests import Read, Steps
+from journal._effects import ledger
+from journal._effects.after_restore import changes, logged_effects
+from journal._effects.after_restore.rules import Confirmation, Facts, Probe, Recorded, plan_probe
+from journal._effects.calls import EffectCall
+from journal._effects.reading import read_events
+from journal._format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, LoggedEffectRow, RestoredRow
+
+LATE_REPEAT_SECONDS: Final = 7 * 86_400
+"""How long after a confirmation a lost request may be repeated. Senders of webhooks retry for several days."""
+
+
+class Suspicion(NamedTuple):
+    """The `restore` may have lost an attempt, so the effect cannot simply run.
+
+    Attributes:
+        is_forgotten: Whether the logs name the attempt, and its idempotency window has closed.
+    """
+
+    restore: RestoredRow
+    probe: Probe
+    is_forgotten: bool
+
+    @property
+    def forbids_repeat(self) -> bool:
+        """Whether even an idempotent effect must not simply be retried."""
+        return self.is_forgotten or bool(self.probe.if_unknown or self.probe.failure)
+
+
+class RestoreReview(NamedTuple):
+    """What the last restore means for a call.
+
+    Attributes:
+        restore_id: The ID of that restore, or "".
+        awaits_confirmation: Whether the effect may be neither attempted nor looked up. Only the old logs can tell what
+            is safe: even an attempt that the backup records may have been declined later, and its order refunded.
+        changed: The parts of its work that differ from the old logs. Any of them forbids an attempt and a lookup too.
+    """
+
+    restore_id: str = ""
+    awaits_confirmation: bool = False
+    suspicion: Suspicion | None = None
+    changed: Sequence[changes.Change] = ()
+
+    @property
+    def is_unaffected(self) -> bool:
+        """Whether the call proceeds as in a journal that was never restored."""
+        return not self.awaits_confirmation and self.suspicion is None and not self.changed
+
+
+_NEVER_RESTORED: Final = RestoreReview()
+
+
+def review(call: EffectCall, state: ledger.State | None) -> Steps[RestoreReview]:
+    """Return what the last restore means for a call. An original journal is not read."""
+    if not call.ctx.store.is_restored:
+        return _NEVER_RESTORED
+    return (yield from Read(partial(_review, call, state, call.ctx.now())))
+
+
+def _review(call: EffectCall, state: ledger.State | None, now: int, reader: _store.Reader) -> RestoreReview:
+    restored_row, *logged_rows = reader.get([_store.RESTORED_KEY, *logged_effects.row_keys(key_text(call.key))])
+    if restored_row is None:
+        return _NEVER_RESTORED
+    restore = _store.decode_row(restored_row, RestoredRow)
+    if not restore.confirmed_at:
+        return RestoreReview(restore.restore_id, awaits_confirmation=True)
+    logged = call.logged = logged_effects.pick(logged_rows)
+    is_forgotten = _is_forgotten(call, logged, now)
+    is_repeatable = call.guarantee is IDEMPOTENT and not is_forgotten
+    if logged is not None and is_repeatable:
+        # The next intent continues the lost attempt. Even a refusal counts, because it may follow an unknown outcome.
+        call.lost_since = logged.not_before or now
+    else:
+        call.lost_since = 0
+    call.repeats_success = logged is not None and logged.outcome == "succeeded" and not is_forgotten
+    facts = Facts(
+        recorded=_recorded(reader, state, restore),
+        logged=logged.outcome if logged else None,
+        failure=logged.failure if logged else "",
+        # Only a lookup made after the idempotency window has closed rules out a forgotten attempt.
+        is_checked=call.ruled_out == (restore.version, is_forgotten),
+        has_lookup=call.intent.reconcile is not None,
+        is_repeatable=is_repeatable,
+        is_undeclared=call.is_undeclared,
+        is_old=restore.may_have_lost(call.event_position or _store.TIME_MAX),
+        is_acknowledged=logged_effects.is_acknowledged(logged),
+    )
+    if changed := _find_changes(reader, call, restore, facts, now):
+        return RestoreReview(restore.restore_id, changed=changed)
+    probe = plan_probe(facts, _confirmation(restore, now))
+    if probe is None:
+        return RestoreReview(restore.restore_id)
+    return RestoreReview(restore.restore_id, suspicion=Suspicion(restore, probe, is_forgotten))
+
+
+def _find_changes(
+    reader: _store.Reader, call: EffectCall, restore: RestoredRow, facts: Facts, now: int
+) -> list[changes.Change]:
+    if not restore.log_readings:
+        return []
+    # A longer batch has an effect that no line names, and its request may come back late.
+    is_recent = now < max(restore.look_up_until, restore.confirmed_at + LATE_REPEAT_SECONDS * 10**9)
+    if not (facts.logged or facts.is_old or is_recent):
+        return []
+    secret = _store.read_value(reader, _store.LOG_SECRET_KEY, bytes)
+    return [] if secret is None else changes.find(reader, secret, restore, call)
+
+
+def _is_forgotten(call: EffectCall, logged: LoggedEffectRow | None, now: int) -> bool:
+    window = call.options.window
+    if logged is None or not window:
+        return False
+    return now >= logged.not_before + window
+
+
+def _confirmation(restore: RestoredRow, now: int) -> Confirmation:
+    return Confirmation(
+        has_logs=restore.log_readings > 0,
+        trusts_lookups=restore.trusts_lookups,
+        is_in_window=now < restore.look_up_until,
+    )
+
+
+def _recorded(reader: _store.Reader, state: ledger.State | None, restore: RestoredRow) -> Recorded:
+    if ledger.is_open(state):
+        return "open"
+    return "attempted" if _was_attempted(reader, state, after=restore.head) else "other"
+
+
+def _was_attempted(reader: _store.Reader, state: ledger.State | None, *, after: int) -> bool:
+    if state and state.record.phase not in (INTENT, ACCEPTED, CLEARED):
+        # A lookup or an operator has judged the attempt before this record, perhaps unaware of a lost one.
+        state = next((row for row in read_events(reader, state) if row.record.phase is INTENT), None)
+    return state is not None and state.record.attempts > 0 and state.position > after

@@ -1,0 +1,251 @@
+"""The data of the effect protocol: a call's validated arguments, and its progress."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Literal
+
+import msgspec
+
+from journal._codec.keys import encode_key
+from journal._codec.payloads import TypeCodec, TypeMismatchError
+from journal._core.requests import (
+    Context,
+    Lease,
+    Read,
+)
+from journal._core.validation import check_function, check_lookup, nanoseconds
+from journal._effects import ledger
+from journal._effects.ledger import State, record_of
+from journal._effects.options import EffectOptions
+from journal._format.records import (
+    AT_MOST_ONCE,
+    CLEARED,
+    ERASED,
+    IDEMPOTENT,
+    UNCERTAIN,
+    Guarantee,
+    LoggedEffectRow,
+    StoredEffectEvent,
+)
+from journal._store import (
+    EFFECTS,
+    NAME_BYTES_MAX,
+    Pending,
+    Reader,
+    shorten,
+)
+from journal._support.sizes import PROOF_BYTES_MAX, VALUE_BYTES_MAX
+from journal.errors import CorruptRecordError, EffectPrunedError, EffectUnresolvedError, Key, UnresolvedReason
+from journal.values import Accepted, Committed, EffectRecord, Uncertain
+from recovery import Intent
+
+RetryFailed = bool | Callable[[EffectRecord], object]
+
+
+class EffectCall(msgspec.Struct):
+    """The validated arguments of one call of an effect. `new_call` creates it.
+
+    Attributes:
+        intent: Has the key and the functions. Its options are read only from `options`.
+        guarantee: That of `options`.
+        request: The fingerprint of the request.
+        event_position: The position of the event that caused the effect, or 0.
+        is_undeclared: Whether the effect counts as idempotent only because its `Intent` declares nothing.
+        is_compensation: Whether the intent comes from the `on_permanent_failure` of another.
+        consumer: The name of the consumer that makes the call, if any.
+        fence: The key of a row that must be absent when an intent is committed. See `consumers.repairs.cursor_actions`.
+        event: The event at `event_position`, if `recover` or a consumer makes the call.
+        event_key: The event's key in `IDENTITIES`, if an intent needs that row. `forget_events` deletes the row
+            together with the event's effects, which then look new to a slow `recover`.
+        on_missing_event: Called with `event_position` if that row is gone. It raises, unless a failover has lost it.
+        trace_ids: Those of the event that caused the effect. If there are none, it inherits those of its caller.
+        ruled_out: The `RestoredRow.version` at which a lookup last found nothing, and whether the provider's
+            idempotency window had closed by then.
+        logged: The row that `lost_attempts.review` has last found for the effect.
+        lost_since: The start of the open idempotency window of an attempt that a restore has lost, or 0.
+        repeats_success: Whether the old logs show a success that the next attempt would repeat.
+    """
+
+    ctx: Context
+    intent: Intent
+    options: EffectOptions
+    key: Key
+    encoded_key: bytes
+    row_key: bytes
+    guarantee: Guarantee
+    request: bytes | None
+    returns: TypeCodec
+    event_position: int
+    retry_failed: RetryFailed = True
+    is_undeclared: bool = False
+    is_compensation: bool = False
+    consumer: str = ""
+    trace_ids: dict[str, str] | None = None
+    fence: bytes = b""
+    event: Committed | None = None
+    event_key: bytes = b""
+    on_missing_event: Callable[[int, Reader], None] = lambda _position, _reader: None
+    ruled_out: tuple[int, bool] | None = None
+    logged: LoggedEffectRow | None = None
+    lost_since: int = 0
+    repeats_success: bool = False
+
+    @property
+    def has_handler(self) -> bool:
+        """Whether the intent has an `on_permanent_failure`."""
+        return self.intent.on_permanent_failure is not None
+
+    def mismatch(self, entry: StoredEffectEvent) -> str | None:
+        """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""
+        if entry.phase is CLEARED:
+            return None
+        # The guarantee decides only what follows an attempt whose outcome is unknown.
+        is_in_doubt = ledger.may_have_happened(entry) and not ledger.is_final(entry)
+        if entry.guarantee is not self.guarantee and is_in_doubt:
+            return (
+                f"it was started as {entry.guarantee.label}, may have happened, and this call is "
+                f"{self.guarantee.label}; call it with its earlier idempotent=, or resolve it"
+            )
+        if are_different_requests(self.request, entry.request):
+            return (
+                "it was started with a different request; use another key only if this is meant to be a second effect"
+            )
+        return None
+
+    def result(self, state: State) -> Any:
+        """Return a settled state as the result of `effect` or `run_effect`."""
+        entry = state.record
+        if entry.phase is UNCERTAIN:
+            if self.guarantee is IDEMPOTENT:
+                raise EffectUnresolvedError(self.key, "uncertain", record_of(state))
+            return Uncertain()
+        if entry.proof is None or entry.via is None:
+            raise CorruptRecordError(state.position, "an accepted effect has no result", self.key)
+        value = load_result(self.key, self.returns, state.position, entry.proof)
+        return value if self.guarantee is IDEMPOTENT else Accepted(value, entry.via.label)
+
+    def read_state(self) -> Read[ledger.State | None]:
+        """Return the request that reads the current state."""
+        return Read(partial(ledger.read_state, encoded_key=self.encoded_key))
+
+    def encode_result(self, value: Any) -> bytes:
+        """Return a result as JSON. Raise `ValueRejectedError` if it cannot be stored."""
+        is_proof = self.guarantee is AT_MOST_ONCE
+        return self.returns.dump(value, PROOF_BYTES_MAX if is_proof else VALUE_BYTES_MAX)[0]
+
+    def grace(self) -> int:
+        """Return the `grace` that a new intent gets, in nanoseconds."""
+        grace = self.ctx.grace if self.options.grace is None else self.options.grace
+        return nanoseconds(grace) if grace else 0
+
+    def is_repeatable(self, entry: StoredEffectEvent) -> bool:
+        """Return whether the provider would ignore a duplicate of the attempts up to `entry`, and one may follow."""
+        if self.guarantee is AT_MOST_ONCE:
+            return False
+        has_final_answer = ledger.has_succeeded(entry) or ledger.is_unconfirmed_refusal(entry)
+        if has_final_answer:
+            return False
+        window = self.options.window
+        return not window or self.ctx.now() < entry.first_at + window
+
+
+class Progress(msgspec.Struct):
+    """How far `protocol.settle` has got with a call. The caller sets the fields up to `check_halted`.
+
+    Attributes:
+        last_seen: The effect's state as it was read last, which may be out of date. With `None`, the key is assumed
+            new.
+        following: The event's next call. Its intent may be committed together with this call's successful outcome.
+        companion: Returns a write to commit with this call's successful outcome, if no intent shares that commit.
+        must_stop: Returns whether the caller is stopping. The call then does not wait for another call of its effect.
+        check_halted: Called with `call.event_position` before anything starts. It raises to end the call.
+        lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
+        restore_id: The ID of the restore that this call last saw. A later restore makes its intent conflict.
+        open_intent: This call's intent, from just before its commit until its outcome or release.
+        started: This call's intent, once it is durable.
+        deadline: The end of that intent's `run_timeout`, by `Context.monotonic`.
+        has_called: Whether `run` or `reconcile` was called. If so, calls that wait for the key get this call's error.
+        release_reason: The reason to record if an interrupt ends the call while its intent is open.
+    """
+
+    call: EffectCall
+    last_seen: State | None = None
+    following: Progress | None = None
+    companion: Callable[[StoredEffectEvent], Pending | None] | None = None
+    must_stop: Callable[[], bool] = lambda: False
+    check_halted: Callable[[int], None] | None = None
+
+    lease: Lease | None = None
+    restore_id: str = ""
+    open_intent: StoredEffectEvent | None = None
+    started: State | None = None
+    deadline: float | None = None
+    has_called: bool = False
+    release_reason: UnresolvedReason = "run-failed"
+    how: Literal["ran", "reconciled", "reused"] = "reused"
+
+
+def new_call(
+    ctx: Context, intent: Intent, options: EffectOptions, event_position: int = 0, retry_failed: RetryFailed = True
+) -> EffectCall:
+    """Validate an effect's key and functions, and take the fingerprint of its request."""
+    key, request, returns = intent.key, intent.request, intent.returns
+    encoded_key = encode_key(key)
+    check_function(intent.run, "run", (), ctx.is_async)
+    if intent.reconcile is not None:
+        check_lookup(intent.reconcile, ctx.is_async)
+    if intent.on_permanent_failure is not None:
+        _check_handler(intent, options, is_async=ctx.is_async)
+    if type(retry_failed) is not bool:
+        check_function(retry_failed, "retry_failed", ("record",), ctx.is_async)
+    return EffectCall(
+        ctx=ctx,
+        intent=intent,
+        options=options,
+        key=key,
+        encoded_key=encoded_key,
+        row_key=EFFECTS + (encoded_key if len(encoded_key) <= NAME_BYTES_MAX else shorten(encoded_key)),
+        guarantee=options.guarantee,
+        request=None if request is None else ctx.codec.fingerprint(request),
+        returns=ctx.codec.json if returns is None else ctx.codec.of(returns, "returns"),
+        event_position=event_position,
+        retry_failed=retry_failed,
+    )
+
+
+def _check_handler(intent: Intent, options: EffectOptions, *, is_async: bool) -> None:
+    check_function(intent.on_permanent_failure, "on_permanent_failure", ("error",), is_async, may_yield=True)
+    if not options.permanent:
+        raise ValueError(
+            f"the on_permanent_failure of effect {intent.key!r} would never be called. "
+            "List the exceptions that are permanent failures in permanent=."
+        )
+    if intent.on_uncertain == "continue":
+        raise ValueError(
+            f"effect {intent.key!r} has both on_permanent_failure and on_uncertain='continue', which could compensate "
+            "for it after the later effects have run. Remove one of the two options."
+        )
+
+
+def are_different_requests(first: bytes | None, second: bytes | None) -> bool:
+    """Return whether two fingerprints conflict. A call without a `request` conflicts with no other."""
+    if first is None or second is None:
+        return False
+    return first != second
+
+
+def load_result(key: Key, returns: TypeCodec, position: int, stored: bytes, *, is_resolved: bool = False) -> Any:
+    """Decode the recorded result of an effect or step. With `is_resolved`, an error suggests resolving it again."""
+    if stored == ERASED:
+        raise EffectPrunedError(key, position)
+    try:
+        return returns.load(stored)
+    except TypeMismatchError as error:
+        fix = "set returns= to a union of the old and the new type"
+        if is_resolved:
+            fix = f"resolve it again with a value of that type, or {fix}"
+        raise TypeError(f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; {fix}") from error
+    except msgspec.DecodeError as error:
+        raise CorruptRecordError(position, "its value is not valid JSON", key) from error

@@ -1,0 +1,142 @@
+"""The options of an effect. They mean the same in `effect`, `run_effect` and `Intent`."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from functools import cache
+from operator import attrgetter
+from typing import Any, Final
+
+import msgspec
+
+from journal._core.validation import check_choice, exception_types, nanoseconds
+from journal._effects.evidence import may_be_permanent
+from journal._format.records import AT_MOST_ONCE, IDEMPOTENT, Guarantee
+from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
+from recovery import Intent
+from recovery.intents import Idempotent
+from recovery.retry import to_seconds
+
+IDEMPOTENT_DEFAULT: Final = timedelta(hours=23)
+"""The period of `run_effect`, and of an `Intent` that declares nothing. Many providers remember a key for one day."""
+_IDEMPOTENT_ADVICE: Final = (
+    "pass a little less than the time for which the provider remembers a key, as in idempotent=timedelta(hours=23), "
+    "or idempotent='forever' if a repeat is always safe"
+)
+_other_options: Final = attrgetter(
+    "permanent", "not_performed", "on_uncertain", "grace", "run_timeout", "reconcile_timeout"
+)
+"""Returns every option of an `Intent` except `idempotent`."""
+_PLAIN_INTENT: Final = Intent("plain", run=lambda: None)
+_OTHER_DEFAULTS: Final = _other_options(_PLAIN_INTENT)
+
+
+class EffectOptions(msgspec.Struct, frozen=True, gc=False):
+    """The validated options of an effect. `check_options` creates them.
+
+    Attributes:
+        window: The nanoseconds for which the provider ignores duplicates, or 0 if there is no such limit.
+        grace: In seconds, like the two timeouts. `None` means the journal's default, here and in `run_timeout`.
+    """
+
+    guarantee: Guarantee
+    window: int
+    permanent: tuple[type[Exception], ...]
+    not_performed: tuple[type[Exception], ...]
+    grace: float | None
+    run_timeout: float | None
+    reconcile_timeout: float
+
+
+def check_options(
+    *,
+    idempotent: Any,
+    permanent: Any,
+    not_performed: Any,
+    on_uncertain: Any,
+    grace: Any,
+    run_timeout: Any,
+    reconcile_timeout: Any = RECONCILE_TIMEOUT_SECONDS,
+) -> EffectOptions:
+    """Return an effect's options, or raise `TypeError` or `ValueError`."""
+    check_choice(on_uncertain, "on_uncertain", "stop", "continue")
+    if grace is not None:
+        grace = to_seconds(grace, "grace")
+    if run_timeout is not None:
+        run_timeout = to_seconds(run_timeout, "run_timeout", allow_zero=False)
+    # `recover` checks many intents, and few set these options. The comparisons save it some calls.
+    if reconcile_timeout != RECONCILE_TIMEOUT_SECONDS:
+        reconcile_timeout = to_seconds(reconcile_timeout, "reconcile_timeout", allow_zero=False)
+    if permanent != ():
+        permanent = _permanent_types(permanent)
+    if not_performed != ():
+        not_performed = exception_types(not_performed, "not_performed")
+    return EffectOptions(
+        guarantee=AT_MOST_ONCE if idempotent is False else IDEMPOTENT,
+        window=_window(idempotent),
+        permanent=permanent,
+        not_performed=not_performed,
+        grace=grace,
+        run_timeout=run_timeout,
+        reconcile_timeout=reconcile_timeout,
+    )
+
+
+def options_of(intent: Intent) -> EffectOptions:
+    """Return the options of an `Intent`. Unless it has `idempotent`, it is repeated if it cannot be looked up."""
+    idempotent = intent.idempotent
+    if idempotent is None:
+        idempotent = IDEMPOTENT_DEFAULT if intent.reconcile is None else False
+    is_plain = idempotent is False or idempotent in (IDEMPOTENT_DEFAULT, "forever")
+    if is_plain and _other_options(intent) == _OTHER_DEFAULTS:
+        return _plain_options(idempotent)
+    return _check_intent(intent, idempotent)
+
+
+@cache
+def _plain_options(idempotent: Idempotent) -> EffectOptions:
+    """Return the options that most intents have, which `recover` then need not check for each effect."""
+    return _check_intent(_PLAIN_INTENT, idempotent)
+
+
+def _check_intent(intent: Intent, idempotent: Any) -> EffectOptions:
+    return check_options(
+        idempotent=idempotent,
+        permanent=intent.permanent,
+        not_performed=intent.not_performed,
+        on_uncertain="stop" if intent.on_uncertain is None else intent.on_uncertain,
+        grace=intent.grace,
+        run_timeout=intent.run_timeout,
+        reconcile_timeout=intent.reconcile_timeout,
+    )
+
+
+def check_run_effect(idempotent: object) -> None:
+    """Raise `ValueError` for the values of `idempotent` that only `run_effect` refuses."""
+    if idempotent is False or idempotent is None:
+        raise ValueError(
+            f"run_effect repeats its effect, so idempotent cannot be {idempotent}; "
+            "pass a duration or 'forever', or call effect() if a repeat is not safe"
+        )
+
+
+def _window(idempotent: Any) -> int:
+    if idempotent is False or idempotent == "forever":
+        return 0
+    if idempotent is True:
+        raise ValueError(f"idempotent=True does not state for how long a repeat is safe; {_IDEMPOTENT_ADVICE}")
+    if not isinstance(idempotent, int | float | timedelta):
+        error_type = ValueError if isinstance(idempotent, str) else TypeError
+        raise error_type(f"idempotent must be a duration, 'forever' or False, not {idempotent!r}; {_IDEMPOTENT_ADVICE}")
+    try:
+        return nanoseconds(to_seconds(idempotent, "idempotent", allow_zero=False))
+    except ValueError as error:
+        raise ValueError(f"{error}; pass 'forever' if a repeat is always safe, or False if it never is") from None
+
+
+def _permanent_types(permanent: Any) -> tuple[type[Exception], ...]:
+    types = exception_types(permanent, "permanent")
+    for each in types:
+        if not may_be_permanent(each):
+            raise ValueError(f"permanent cannot include {each.__name__}; raise and list an exception class of your own")
+    return types

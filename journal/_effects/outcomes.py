@@ -1,0 +1,139 @@
+"""Records the outcome of a run. If that is unknown or cannot be recorded, `endings` takes over."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from journal._core.requests import (
+    CallbackError,
+    Log,
+    Read,
+    Steps,
+)
+from journal._core.validation import describe_mistake, has_skipped_body
+from journal._effects import endings, handlers, intents, ledger
+from journal._effects.calls import EffectCall, Progress
+from journal._effects.evidence import classify
+from journal._effects.ledger import OUTCOME, State, advance, follow
+from journal._effects.reading import has_lost_success
+from journal._format.records import (
+    ACCEPTED,
+    AT_MOST_ONCE,
+    FAILED,
+    HANDLED,
+    VIA_RUN,
+)
+from journal._store import (
+    Conflict,
+    Receipt,
+    Row,
+)
+from journal._support.marks import INCONCLUSIVE, has_mark, mark_unsent
+from journal._support.redaction import error_text
+
+_CANNOT_CONFIRM: Final = (
+    "it failed permanently, but on_permanent_failure was not called, because an earlier attempt may have succeeded. "
+    "Check the provider's records, and resolve the effect."
+)
+
+
+def record_success(progress: Progress, started: State, value: Any) -> Steps[State]:
+    """Commit the result that `run` has returned for the intent `started`, and return the accepted state."""
+    call = progress.call
+    try:
+        proof = call.encode_result(value)
+    except BaseException as error:
+        progress.release_reason = "proof-rejected"  # This prevents a repeat, even after an interrupt.
+        if not isinstance(error, Exception):
+            raise
+        return (yield from _reject_result(progress, started, value, error))
+
+    outcome = None
+    result: Receipt | Conflict | None = None
+    try:
+        outcome = ledger.accept(started, call.ctx.now(), proof)
+        write = advance(started, (outcome,), OUTCOME)
+        if progress.following is not None:
+            result = yield from intents.record_with(progress.following, write)
+        if result is None:
+            if progress.companion is not None:
+                write.companion = progress.companion(outcome)
+            result = yield from write
+    except Exception as error:  # noqa: BLE001 - chained
+        return (yield from endings.after_failed_commit(progress, started, outcome, error))
+    progress.open_intent = None
+    if not isinstance(result, Receipt):
+        return (yield from endings.after_conflict(call, started, "outcome-unrecorded", None, ACCEPTED, proof))
+    progress.how = "ran"
+    return Row(b"", result.position, outcome)
+
+
+def record_failure(progress: Progress, started: State, error: Exception) -> Steps[State]:
+    """Record an exception from `run`, and raise. Return only if another process has settled the effect meanwhile."""
+    call = progress.call
+    refusal = classify(error, permanent=call.options.permanent, not_performed=call.options.not_performed)
+    did_nothing = refusal is not None
+    if not did_nothing and call.guarantee is AT_MOST_ONCE:  # Recording a failure would let it run again.
+        return (yield from endings.release(progress, started, "run-failed", error))
+
+    reason: str = refusal or "run-failed"
+    try:
+        if (yield from _may_hide_success(call, started, reason, error)):
+            reason = ledger.REFUSED
+    except Exception as read_error:  # noqa: BLE001 - chained
+        return (yield from endings.after_failed_commit(progress, started, None, read_error))
+
+    may_have_happened = started.record.may_have_happened or not did_nothing
+    is_permanent = reason == "permanent"
+    can_check_refusal = is_permanent and may_have_happened and call.intent.reconcile is not None
+    if can_check_refusal:  # It may be the answer to a second request, after the first one has succeeded.
+        return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error))
+    if is_permanent and may_have_happened and call.has_handler:  # The next call records it as uncertain.
+        return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error, _CANNOT_CONFIRM))
+    if is_permanent:
+        reason = handlers.failure_reason(call)
+
+    text = error_text(error, call.ctx.redact)
+    outcome = None
+    try:
+        now = call.ctx.now()
+        outcome = follow(started, FAILED, now, VIA_RUN, reason=reason, error=text, may_have_happened=may_have_happened)
+        state = ledger.state_after((yield from ledger.conclude(started, [outcome])))
+    except Exception as commit_error:  # noqa: BLE001 - chained
+        if reason == HANDLED:
+            return (yield from endings.delay_handler(progress, error, commit_error))
+        return (yield from endings.after_failed_commit(progress, started, outcome, commit_error))
+    progress.open_intent = None
+    if state is None:
+        own = FAILED if did_nothing else None
+        return (yield from endings.after_conflict(call, started, "outcome-unrecorded", error, own))
+    if is_permanent and may_have_happened:
+        advice = "an earlier attempt may have succeeded; check the provider's records, and resolve it if one did"
+        yield Log("warning", "effect_failed_in_doubt", {"key": call.key, "error": text, "advice": advice})
+
+    # The caller of `run_effect` gets the function's own exception, unless it is final.
+    if is_permanent or call.guarantee is AT_MOST_ONCE:
+        raise ledger.failed_error(call.key, state) from error
+    raise CallbackError(error)
+
+
+def _may_hide_success(call: EffectCall, started: State, reason: str, error: Exception) -> Steps[bool]:
+    """Return whether a failure must be recorded as `REFUSED`, so that no caller compensates for the effect."""
+    if not started.record.may_have_happened:
+        return False
+    is_listed_refusal = reason != "run-failed" and isinstance(error, call.options.permanent)
+    if is_listed_refusal and has_mark(error, INCONCLUSIVE):
+        return True
+    if not call.ctx.store.is_restored:
+        return False
+    return (yield from Read(partial(has_lost_success, state=started)))
+
+
+def _reject_result(progress: Progress, started: State, value: Any, error: Exception) -> Steps[State]:
+    if has_skipped_body(progress.call.intent.run, value):
+        mistake = TypeError(describe_mistake("the effect's decorator", value))
+        return (yield from record_failure(progress, started, mark_unsent(mistake)))
+    advice = describe_mistake("run", value)
+    advice = advice and f"{advice}; then resolve it if it happened, or else clear it"
+    return (yield from endings.release(progress, started, "proof-rejected", error, advice))

@@ -1,0 +1,38 @@
+"""Finds out whether an effect was refused with a `permanent` exception, which changes what a lookup's answer means.
+
+The refusal of a retry is *unconfirmed*, because an earlier attempt may have succeeded. Only `NotPerformed` confirms it.
+`None` makes the effect uncertain. So does a result, because the lookup may have found the refused request itself.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from journal._core.requests import Read, Steps
+from journal._effects import ledger
+from journal._effects.calls import EffectCall, Progress
+from journal._effects.reading import last_refusal
+from journal._format.records import IDEMPOTENT, StoredEffectEvent
+
+
+def is_logged_as_unconfirmed(call: EffectCall) -> bool:
+    """Return whether the old logs of an idempotent effect end in a refusal that no lookup had confirmed."""
+    if call.logged is None or call.guarantee is not IDEMPOTENT:
+        return False
+    return bool(call.logged.failure) and call.logged.has_open_attempt
+
+
+def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
+    """Return whether the permanent failure in the old logs may have followed an attempt that succeeded."""
+    if call.logged is None or call.guarantee is not IDEMPOTENT:  # Other effects are not repeated while in doubt.
+        return False
+    return call.logged.is_failure_in_doubt or ledger.is_open(state)
+
+
+def read_latest(progress: Progress, attempt: StoredEffectEvent) -> Steps[StoredEffectEvent | None]:
+    """Return the record of a `permanent` exception with which this attempt or an earlier one has ended."""
+    if ledger.is_unconfirmed_refusal(attempt):
+        return attempt
+    if attempt.attempts == 1:
+        return None
+    return (yield from Read(partial(last_refusal, state=progress.last_seen)))

@@ -1,0 +1,229 @@
+"""The checks that are part of an append's commit: expected sequences, replicas and the application's hooks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal._core.requests import Steps
+from journal._format.records import OperationRecord, ReplicaRecord
+from journal._log import replicas
+from journal._log.hooks import Hooks, StreamState, as_hook
+from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
+from journal._log.streams import Epoch, sequence_of
+from journal._store import STREAMS, Conflict, Decision, DecisionCache, Reader, Receipt, Write, sequence_guard
+from journal.errors import InvalidOperationError, Refused, SequenceConflictError
+
+_SEQUENCE_MAX: Final = 2**62
+"""No stream reaches this sequence, and its guard fits in 64 bits."""
+
+RequestWith = Callable[[Write], Write | Decision]
+"""Returns the request that appends some events, followed by the guards, records and rows of its argument."""
+Commit = Callable[[RequestWith, list[OperationRecord]], Steps[Receipt | Conflict]]
+"""Commits some events together with changes of its own."""
+
+
+class CheckedWrite(msgspec.Struct):
+    """Events to commit if the guards hold, each stream's sequence is as expected, and the hooks accept them.
+
+    Attributes:
+        epochs: The epoch that the guards assume for each stream of `operations`. It must have no other stream, because
+            the state of each one is saved and cached at a position within this write.
+        expected: The sequences that some streams must have. These need not be streams of `operations`.
+        replica: A replica of the first event's stream. If it is new, it is bound in the same commit.
+        tagging: Has the `tags` and `restored_at` for the write.
+        is_authorized: Whether the events come from timers, for which `authorize` ran when they were set.
+    """
+
+    hooks: Hooks
+    guards: dict[bytes, int]
+    operations: list[OperationRecord]
+    epochs: dict[str, Epoch]
+    expected: Mapping[str, int]
+    replica: str | None
+    tagging: Write
+    is_authorized: bool
+    _loaders: dict[str, StateLoader] = {}  # by each stream that has a state
+    _loaded: dict[str, StreamState] = {}  # The handle's cache may be too small to keep these until the commit.
+    _generation: int = 0
+
+    def commit(self, commit: Commit | None, *, is_remote: bool) -> Steps[Receipt | Conflict]:
+        """Commit the events, and cache the new states. The position in the receipt is that of the first event."""
+        self._generation = self.hooks.states.generation
+        for stream in self.epochs:
+            if self.hooks.aggregate_of(stream) is not None:
+                self._loaders[stream] = StateLoader(self.hooks, stream)
+        request_with = self._guessing_request if is_remote else self._request
+        while True:
+            try:
+                if commit is None:
+                    reply = yield from request_with(None)
+                else:
+                    reply = yield from commit(request_with, self.operations)
+                return self._finish(reply) if isinstance(reply, Receipt) else reply
+            except StaleStateError:
+                self._generation = self.hooks.states.generation
+            self._loaded = yield from catch_up_all(self.hooks, self._loaders)
+
+    def _request(self, extra: Write | None) -> Decision:
+        return Decision(partial(as_hook, self._decide, extra))
+
+    def _guessing_request(self, extra: Write | None) -> Decision:
+        """Return a request that saves a round trip if all states are probably known.
+
+        The events of a guess may turn out to be repeats or conflicts, which `validate` and `authorize` must not see.
+        """
+        states = {stream: state for stream in self._loaders if (state := self._assumed_state(stream))}
+        lacks_state = len(states) < len(self._loaders)
+        if self.hooks.has_checks or self.replica or lacks_state:
+            return self._request(extra)
+        required = with_sequences(self.guards, self.expected)
+        guess = partial(as_hook, self._guess, states, required, extra)
+        return replace(self._request(extra), guess=guess, required=required)
+
+    def _assumed_state(self, stream: str) -> StreamState | None:
+        """Return a stream's probable state, unless its snapshot must be read. An empty stream's may lack its JSON."""
+        state, epoch = self.hooks.states.get(stream), self.epochs[stream]
+        if self.expected.get(stream) == 0:
+            state = StreamState(epoch.number, 0, epoch.start, b"")
+        if state is None or epoch.is_state_erased:
+            return None
+        if state.sequence and state.sequence + len(self.operations) >= state.snapshot_due:
+            return None
+        sequence = self.expected.get(stream, None if state.has_other_writers else state.sequence)
+        return state if (state.epoch, state.sequence) == (epoch.number, sequence) else None
+
+    def _guess(
+        self, assumed: dict[str, StreamState], required: dict[bytes, int], extra: Write | None, cache: DecisionCache
+    ) -> Write | None:
+        """Return the write for assumed states, unless a restore or this commit may already have changed them."""
+        follows_write = any((StreamState, stream) in cache for stream in (*self.epochs, *self.expected))
+        if follows_write or self._generation != self.hooks.states.generation:
+            return None
+        try:
+            states = {
+                stream: state if state.json else self._loaders[stream].initial(self.epochs[stream])
+                for stream, state in assumed.items()
+            }
+            snapshots = self._apply(None, cache, states, extra)
+        except (InvalidOperationError, Refused):  # The state may be out of date, or the event may be a repeat.
+            return None
+        # Unlike a sequence, a position identifies a state even after a reset or a failover.
+        unchanged = {STREAMS + stream.encode(): state.position for stream, state in assumed.items()}
+        write = Write(required | unchanged, self.operations, snapshots, answer=states)
+        return extended(tagged(write, self.tagging), extra)
+
+    def _decide(self, extra: Write | None, reader: Reader, cache: DecisionCache) -> Write:
+        binding = replicas.bind(reader, self.replica, self.operations[0])
+        sequences = self._read_sequences(reader)
+        if sequences is None:
+            return extended(Write(self.guards), extra)  # Positions are provisional here, but final in the conflict.
+        _check_expected(self.expected, sequences)
+        states: dict[str, StreamState] = {}
+        for stream in self._loaders:
+            states[stream] = self._current_state(reader, cache, stream, sequences[stream])
+        snapshots = self._apply(reader, cache, states, extra)
+        write = Write(self.guards, [*binding, *self.operations], snapshots, answer=states)
+        return extended(tagged(write, self.tagging), extra)
+
+    def _read_sequences(self, reader: Reader) -> dict[str, int] | None:
+        """Read the sequence of each stream that is written or expected. Return `None` if a guard does not hold."""
+        streams = {**self.epochs, **self.expected}
+        rows = iter(reader.get([*self.guards, *[STREAMS + stream.encode() for stream in streams]]))
+        for position in self.guards.values():
+            row = next(rows)
+            if position != (row.position if row else 0):
+                return None
+        return {stream: sequence_of(next(rows)) for stream in streams}
+
+    def _current_state(self, reader: Reader, cache: DecisionCache, stream: str, sequence: int) -> StreamState:
+        """Return a stream's state after the earlier writes of this commit."""
+        epoch = self.epochs[stream]
+        state: StreamState | None = cache.get((StreamState, stream))
+        if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
+            loaded = self._loaded.get(stream) if self._generation == self.hooks.states.generation else None
+            state = cache[StreamState, stream] = self._loaders[stream].current(reader, epoch, sequence, loaded)
+        return state
+
+    def _apply(
+        self, reader: Reader | None, cache: DecisionCache, states: dict[str, StreamState], extra: Write | None
+    ) -> list[tuple[bytes, bytes]]:
+        """Check the events in order, apply them to `states`, and return the snapshots to save.
+
+        The store has not assigned positions yet, so those of the new states are relative to the write's last record.
+        """
+        records_after = len(extra.records) if extra else 0
+        for offset, operation in enumerate(self.operations, 1 - len(self.operations) - records_after):
+            stream = operation.stream
+            state = states.get(stream)
+            if state is None and self.hooks.refuses_stream(stream):
+                raise self.hooks.no_reducer_error(stream, operation.op_id)
+            if self.hooks.has_checks:
+                self._check(operation, state.json if state else None)
+            if state is not None:
+                states[stream] = self._loaders[stream].apply_new(state, operation, offset)
+        snapshots = []
+        for stream, epoch in self.epochs.items():
+            if stream in states:
+                # Before its first event, a stream has no snapshot. Looking for one would cost a round trip.
+                snapshot_reader = None if states[stream].sequence == 1 else reader
+                states[stream], rows = self._loaders[stream].snapshot_if_due(snapshot_reader, epoch, states[stream])
+                snapshots += rows
+            cache[StreamState, stream] = states.get(stream)
+        return snapshots
+
+    def _check(self, operation: OperationRecord, state: bytes | None) -> None:
+        self.hooks.validate(operation.stream, operation.op_id, operation.payload, state)
+        if not self.is_authorized:
+            self.hooks.authorize(operation.stream, operation.op_id, operation.actor, operation.payload, state)
+
+    def _finish(self, receipt: Receipt) -> Receipt:
+        """Cache the new states at their final positions, and return a receipt that leaves out a replica's binding."""
+        last = receipt.position + len(receipt.write.records) - 1
+        for stream, state in receipt.write.answer.items():
+            self.hooks.states.put(stream, replace(state, position=last + state.position), self._generation)
+        if isinstance(receipt.write.records[0], ReplicaRecord):
+            return replace(receipt, position=receipt.position + 1)
+        return receipt
+
+
+def with_sequences(guards: dict[bytes, int], expected: Mapping[str, int]) -> dict[bytes, int]:
+    """Return `guards`, and those which require that some streams have the expected sequences."""
+    return guards | {
+        STREAMS + stream.encode(): sequence_guard(min(sequence, _SEQUENCE_MAX)) for stream, sequence in expected.items()
+    }
+
+
+def check_conflict(conflict: Conflict, guards: dict[bytes, int], expected: Mapping[str, int]) -> None:
+    """Raise `SequenceConflictError` if a conflict shows an unexpected sequence. A repeat or a new epoch comes first."""
+    keys = {stream: STREAMS + stream.encode() for stream in expected}
+    if conflict.rows.keys() >= set(keys.values()) and not conflict.failed(guards):
+        _check_expected(expected, {stream: sequence_of(conflict.rows[key]) for stream, key in keys.items()})
+
+
+def _check_expected(expected: Mapping[str, int], sequences: dict[str, int]) -> None:
+    for stream, sequence in expected.items():
+        if sequences[stream] != sequence:
+            raise SequenceConflictError(stream, sequences[stream], sequence)
+
+
+def tagged(write: Write, tagging: Write) -> Write:
+    """Give a write the `tags` and `restored_at` of `tagging`, and return it."""
+    write.tags = tagging.tags
+    write.restored_at = tagging.restored_at
+    return write
+
+
+def extended(write: Write, extra: Write | None) -> Write:
+    """Return a write with the guards, records and rows of `extra` after its own, and its `restored_at` and `via`."""
+    if extra is None:
+        return write
+    records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
+    restored_at = write.restored_at if extra.restored_at is None else extra.restored_at  # That of `extra` is not newer.
+    return replace(
+        write, guards=write.guards | extra.guards, records=records, rows=rows, restored_at=restored_at, via=extra.via
+    )

@@ -1,0 +1,329 @@
+"""The transactional outbox: events that an application has committed, but that are not in the log yet.
+
+Transactions commit out of ID order, so every read starts at the first remaining entry. Several handles may drain at
+once.
+
+To *drain* an entry is to append its event to the log, or move it to `REFUSED` if it is rejected. No field of an entry
+is trusted: see `outbox_entries`.
+
+The journal stores which of `validate` and `authorize` its writers have. A handle that lacks one moves the entries to
+`HELD`, so that it doesn't read them again. That table sorts just before `OUTBOX`, so a handle with the checks reads
+both in one scan, and takes the held entries first.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import groupby
+from typing import Any, Final
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import check_name
+from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
+from journal._core.requests import Context, Log, Read, Steps
+from journal._core.validation import check_bool, check_int, check_stream
+from journal._format.records import OperationRecord, OutboxRow
+from journal._log import append
+from journal._log.checks import RequestWith
+from journal._log.hooks import Hooks
+from journal._log.metadata import decode_metadata, encode_metadata
+from journal._log.outbox_entries import (
+    ERASED,
+    check_is_event,
+    check_unambiguous,
+    decode_value,
+    entry_of,
+    has_erased_id,
+    has_lost_content,
+    is_malformed,
+)
+from journal._support.redaction import error_text
+from journal._support.sizes import ACTOR_BYTES_MAX
+from journal.errors import (
+    CorruptRecordError,
+    IdentityConflictError,
+    InvalidOperationError,
+    OperationRefusedError,
+    Refused,
+    StateErasedError,
+)
+from journal.values import Finding, OutboxEntry
+
+_REFUSALS: Final = (
+    CorruptRecordError,
+    IdentityConflictError,
+    InvalidOperationError,
+    OperationRefusedError,
+    Refused,
+    StateErasedError,
+    TypeError,
+    TypeMismatchError,
+    ValueError,
+    ValueRejectedError,
+)
+"""Errors that concern one entry or stream, and so must not hold up the others. `TypeError` comes from a faulty hook."""
+
+_CHECKS_KEY: Final = _store.META + b"checks"
+_TABLES: Final = (_store.OUTBOX, _store.HELD, _store.REFUSED)
+"""In the order in which an entry moves, so that reading one after the other misses none."""
+
+_Entries = list[tuple[bytes, OutboxRow]]
+
+
+class _TakenError(Exception):
+    """Another handle has drained or held an entry, or changed the required checks."""
+
+
+def new_entry(
+    ctx: Context,
+    hooks: Hooks,
+    stream: str,
+    item: tuple[str | UUID, Any],
+    actor: str,
+    *,
+    metadata: Mapping[str, str] | None = None,
+) -> Steps[OutboxRow]:
+    """Check a pair of op_id and event as `append` does, and return its `OutboxRow`."""
+    stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
+    (op_id,), drafts = append.encode_operations(hooks.schema, stream, [item])
+    if hooks.refuses_stream(stream):
+        # Once the caller's transaction has committed, only an operator would see the refusal.
+        stored = yield from Read(partial(append.find, hooks=hooks, stream=stream, op_id=op_id), is_hint=True)
+        if stored is None:
+            raise hooks.no_reducer_error(stream, op_id)
+    return OutboxRow(
+        stream=stream,
+        op_id=op_id,
+        actor=actor,
+        at=ctx.now(),
+        payload=drafts[op_id][0],
+        metadata=encode_metadata(metadata, ctx.tracing),
+    )
+
+
+def find_malformed(reader: _store.Reader) -> Iterator[Finding]:
+    """Yield a `Finding` for each malformed entry, whether it is waiting or has been refused."""
+    for table in _TABLES:
+        for row in _store.scan_all(reader, table):
+            if row.problem is None and is_malformed(entry_of(row)):
+                problem = "is malformed; once a drain has refused it, delete it with `journal store outbox discard`"
+                yield Finding("outbox", None, f"entry {int.from_bytes(row.key[1:])} {problem}")
+
+
+def required_checks(reader: _store.Reader) -> set[str]:
+    """Read the names of the checks that a handle needs in order to drain events."""
+    return _store.read_value(reader, _CHECKS_KEY, set[str]) or set()
+
+
+def add_checks(hooks: Hooks) -> _store.Decision:
+    """Return the decision that adds a handle's checks to the required ones."""
+    return _store.Decision(lambda reader, _: _requiring(hooks.checks | required_checks(reader)))
+
+
+def _requiring(checks: set[str]) -> _store.Write:
+    return _store.Write(rows=[(_CHECKS_KEY, _store.encode(sorted(checks)))], space_class=_store.SpaceClass.CLEANUP)
+
+
+def first_page(reader: _store.Reader, start: bytes) -> list[_store.Row[None]]:
+    """Read the oldest waiting entries. `start` is `HELD`, or `OUTBOX` to leave out the held ones."""
+    return list(_store.checked(reader.scan(start, _store.prefix_end(_store.OUTBOX), _store.PAGE_RECORDS)))
+
+
+def _next_page(ctx: Context, hooks: Hooks, *, is_explicit: bool) -> Steps[tuple[list[_store.Row[None]], bool]]:
+    """Return the oldest entries that a handle can act on, and whether it may admit events."""
+    if is_explicit:
+        return (yield from Read(partial(first_page, start=_store.HELD))), True
+
+    def read(start: bytes, reader: _store.Reader) -> tuple[list[_store.Row[None]], set[str]]:
+        # The checks come last, so that they are never older than an entry.
+        rows, required = _store.read_together(reader, partial(first_page, start=start), required_checks)
+        return rows, required
+
+    while True:
+        assumed = ctx.outbox_start
+        rows, required = yield from Read(partial(read, assumed))
+        may_admit = required <= hooks.checks
+        start = _store.HELD if may_admit else _store.OUTBOX
+        if start == assumed:
+            return rows, may_admit
+        ctx.outbox_start = start
+
+
+def drain_explicitly(ctx: Context, hooks: Hooks, *, replace_checks: bool) -> Steps[int]:
+    """Drain with whichever checks the handle has. See `Journal.drain`."""
+    check_bool(replace_checks, "replace_checks")
+    if replace_checks:
+        yield _requiring(hooks.checks)
+    return (yield from drain(ctx, hooks, is_explicit=True))
+
+
+def drain_held(ctx: Context, hooks: Hooks) -> Steps[None]:
+    """Drain if any entry is held."""
+    if (yield from Read(lambda reader: reader.scan(_store.HELD, _store.OUTBOX, 1))):
+        yield from drain(ctx, hooks)
+
+
+def drain(ctx: Context, hooks: Hooks, limit: int | None = None, *, is_explicit: bool = False) -> Steps[int]:
+    """Move waiting entries to the log, or to `REFUSED` if they are rejected. Return the number of new events.
+
+    Whole pages are processed until more than `limit` entries are done, so 0 means one page. The default is the number
+    of entries waiting at the start, so that producers cannot keep this running forever.
+
+    Unless `is_explicit` is set, a handle that lacks a required check only holds the entries.
+    """
+    appended: list[int] = []
+    done = 0
+    while ctx.drains_outbox and done <= (limit or 0):
+        rows, may_admit = yield from _next_page(ctx, hooks, is_explicit=is_explicit)
+        if not rows:
+            break
+        if limit is None:
+            limit = yield from Read(count_waiting)
+        entries = [(row.key, entry_of(row)) for row in rows]
+        with contextlib.suppress(_TakenError):
+            if not may_admit:
+                entries = yield from _hold_events(hooks, entries)
+                done += len(rows) - len(entries)
+            for _, group in groupby(entries, _group_of):
+                batch = list(group)
+                yield from _drain_group(ctx, hooks, batch, appended)
+                done += len(batch)
+    return sum(appended)
+
+
+def count_waiting(store: Any) -> int:
+    """Count the waiting entries. In this order, one that is held meanwhile is not missed."""
+    return int(store.count(_store.OUTBOX) + store.count(_store.HELD))
+
+
+def _hold_events(hooks: Hooks, entries: _Entries) -> Steps[_Entries]:
+    """Move the entries to `HELD`. Return the malformed ones instead, because no check would ever see them."""
+    held = {key: entry for key, entry in entries if not entry.reason}
+
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        if required_checks(reader) <= hooks.checks:
+            raise _TakenError
+        return _store.Write(rows=[(_store.HELD + key[1:], _store.encode(entry)) for key, entry in held.items()])
+
+    if held:
+        yield _deleting(list(held.items()), _store.Decision(decide))
+    return [(key, entry) for key, entry in entries if key not in held]
+
+
+def _group_of(item: tuple[bytes, OutboxRow]) -> object:
+    """Return a value that the entries share which one commit can append."""
+    key, entry = item
+    return key if entry.reason else (entry.stream, entry.actor)
+
+
+def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[int]) -> Steps[None]:
+    """Append entries in one commit if possible. Otherwise bisect them to find those that are refused.
+
+    The size of each commit is added to `appended`, so it is counted even if another process takes the remaining
+    entries.
+    """
+    key, first = entries[0]
+    if first.reason:
+        yield from _refuse(key, first, first.reason)
+        return
+    try:
+        if len({entry.op_id for _, entry in entries}) == len(entries):
+            appended.append((yield from _append(ctx, hooks, entries)))
+            return
+    except _REFUSALS as error:
+        if len(entries) == 1:
+            is_erased = isinstance(error, IdentityConflictError) and error.is_erased
+            yield from _refuse(key, first, ERASED if is_erased else error_text(error, ctx.redact))
+            return
+    half = len(entries) // 2
+    yield from _drain_group(ctx, hooks, entries[:half], appended)
+    yield from _drain_group(ctx, hooks, entries[half:], appended)
+
+
+def _refuse(key: bytes, entry: OutboxRow, reason: str) -> Steps[None]:
+    kept = replace(entry, reason=reason)
+    if has_erased_id(kept):
+        kept = replace(kept, payload=b"null", metadata=b"", labels=())
+    refused = (_store.REFUSED + key[1:], _store.encode(kept))
+    yield _deleting([(key, entry)], _store.Write(rows=[refused]))
+    yield Log("error", "outbox_refused", {"stream": entry.stream, "op_id": entry.op_id, "error": reason})
+
+
+def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
+    for _, entry in entries:
+        check_is_event(entry)
+        check_unambiguous(entry.payload)
+    first = entries[0][1]
+    # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
+    drafts = {entry.op_id: (entry.payload, decode_value(hooks.schema, entry.payload)) for _, entry in entries}
+    metadata = {entry.op_id: entry.metadata for _, entry in entries}
+
+    def commit(request_with: RequestWith, _: list[OperationRecord]) -> Steps[_store.Receipt | _store.Conflict]:
+        decision = _deleting(entries, request_with(_store.Write()))
+        return (yield from decision)
+
+    results = yield from append.append_drafts(
+        ctx, hooks, first.stream, drafts, commit=commit, actor=first.actor, metadata=metadata
+    )
+    appended = sum(not result.repeated for result in results)
+    if not appended:
+        yield _deleting(entries, _store.Write())
+    return appended
+
+
+def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _store.Decision:
+    """Return a decision that applies `request` and deletes `entries`, or raises `_TakenError` if an entry is gone."""
+    keys = [key for key, _ in entries]
+
+    def decide(reader: _store.Reader, cache: _store.DecisionCache) -> _store.Write:
+        # Compare the content too. After a failover, a new entry can have the ID of a lost one.
+        if [(row.key, entry_of(row)) for row in reader.get(keys) if row] != entries:
+            raise _TakenError
+        write = request.decide(reader, cache) if isinstance(request, _store.Decision) else request
+        return replace(write, rows=[*write.rows, *((key, None) for key in keys)], via="outbox")
+
+    return _store.Decision(decide)
+
+
+def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
+    """Return the waiting and refused entries in ID order. See `Journal.outbox`."""
+    rows = [row for table in _TABLES for row in _store.scan_all(reader, table)]
+    found = {int.from_bytes(row.key[1:]): entry_of(row) for row in rows}
+    return [
+        OutboxEntry(
+            id=number,
+            stream=row.stream,
+            op_id=row.op_id,
+            actor=row.actor,
+            at=row.at,
+            data=decode_json(row.payload),
+            reason=row.reason,
+            metadata=decode_metadata(row.metadata),
+        )
+        for number, row in sorted(found.items())
+    ]
+
+
+def resolve_refused(entry_id: int, *, retry: bool) -> Steps[bool]:
+    """Move a refused entry back to the outbox if `retry` is set, or else delete it. Return whether it existed."""
+    suffix = _store.pack_u64(min(check_int(entry_id, "entry_id", 1), 1 << 63))
+
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        (row,) = reader.get([_store.REFUSED + suffix])
+        if row is None:
+            return _store.Write()
+        entry = entry_of(row)
+        if not has_lost_content(entry):
+            entry = replace(entry, reason=None)
+        again = _store.encode(entry) if retry else None
+        return _store.Write(
+            rows=[(row.key, None), (_store.OUTBOX + suffix, again)], space_class=_store.SpaceClass.CLEANUP
+        )
+
+    receipt = yield _store.Decision(decide)
+    return bool(receipt.write.rows)

@@ -1,0 +1,105 @@
+"""`Journal.load` with `before`: the state of a stream at an earlier position. Nothing is saved or cached."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from journal._core.requests import Callback, Read, Steps
+from journal._core.validation import check_int, check_stream
+from journal._format.records import SnapshotRow
+from journal._log.hooks import Hooks, StreamState, as_hook
+from journal._log.reading import envelopes
+from journal._log.restores import surviving_cursor
+from journal._log.snapshots import StateLoader
+from journal._log.streams import FIRST_EPOCH, Epoch, check_not_compacted, read_epoch
+from journal._store import Reader
+from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError, StateErasedError
+from journal.values import Loaded
+
+
+def load(hooks: Hooks, stream: str, before: int) -> Steps[Loaded[Any]]:
+    """Return a stream's state after its last event below a position."""
+    stream = check_stream(stream)
+    before = int(check_int(before, "before"))
+    loader = StateLoader(hooks, stream)
+    while True:
+        generation = hooks.states.generation
+        # The position is checked first, so that the later reads see every record below it.
+        yield from Read(partial(_check_position, before))
+        epoch, _, snapshot = yield from Read(loader.read_start)
+        try:
+            state = yield from _replay(loader, stream, before, epoch, snapshot)
+        except CorruptRecordError:
+            # After a concurrent compaction, reset, erasure or failover, missing events are expected.
+            if generation == hooks.states.generation and epoch == (yield from Read(partial(read_epoch, stream=stream))):
+                raise
+        else:
+            if generation == hooks.states.generation:
+                return loader.loaded(state)
+
+
+def _check_position(before: int, reader: Reader) -> None:
+    """Raise `InvalidCursorError` if some of the records below a position do not exist yet, or were lost."""
+    head = reader.head()
+    surviving = surviving_cursor(reader, before - 1, head)
+    if surviving != before - 1:
+        raise InvalidCursorError(before, head, surviving)
+    if not 0 <= before <= head + 1:
+        problem = f"before={before} is out of range; use a position from 0 to {head + 1}, which includes all events"
+        raise InvalidCursorError(before, head, problem=problem)
+
+
+def _replay(
+    loader: StateLoader, stream: str, before: int, epoch: Epoch, snapshot: SnapshotRow | None
+) -> Steps[StreamState]:
+    """Apply the events below a position, starting from the stream's snapshot if that is below it too."""
+    if epoch.is_state_erased:
+        raise StateErasedError(stream)
+    is_snapshot_later = snapshot is not None and snapshot.position >= before
+    is_reset = epoch.start > 0 and before <= epoch.start
+    is_compacted = epoch.last_dropped > 0 and (before <= epoch.last_dropped or is_snapshot_later)
+    if is_reset or is_compacted:
+        if not (yield from Read(partial(_was_empty, stream, before, epoch))):
+            raise _events_gone(stream, before, epoch, snapshot)
+        state: StreamState = yield Callback(as_hook, (loader.initial, epoch))
+        return state
+
+    start = yield Callback(as_hook, (loader.choose_start, epoch, None, None if is_snapshot_later else snapshot))
+    sequence = yield from Read(partial(_last_sequence, stream, before, start))
+    return (yield from loader.replay(start, sequence))
+
+
+def _last_sequence(stream: str, before: int, start: StreamState, reader: Reader) -> int:
+    """Return the sequence of the last event below a position, or that of `start` if no such event follows it."""
+    position = reader.last_operation(stream, max(before - 1, 0))
+    if not position:  # The events may have been forgotten since the epoch was read.
+        check_not_compacted(reader, stream, start.position)
+    if position <= start.position:
+        return start.sequence
+    last = next(envelopes(reader, stream, position - 1, page_size=1), None)
+    if last is None or last.position != position:
+        raise CorruptRecordError(position, "the event is missing", stream=stream)
+    return last.sequence
+
+
+def _was_empty(stream: str, before: int, epoch: Epoch, reader: Reader) -> bool:
+    """Return whether a position certainly precedes the first event of the stream, or that of its current epoch.
+
+    Finding no earlier event would prove nothing, because `forget_events` deletes compacted and reset events.
+    """
+    following = next(envelopes(reader, stream, max(before - 1, 0), page_size=1), None)
+    number = epoch.number if before > epoch.start else FIRST_EPOCH.number
+    return following is not None and (following.epoch, following.sequence) == (number, 1)
+
+
+def _events_gone(stream: str, before: int, epoch: Epoch, snapshot: SnapshotRow | None) -> CompactedCursorError:
+    if before <= epoch.start:
+        cause = f"it was reset at position {epoch.start}"
+    else:
+        cause = f"it is compacted through position {epoch.floor}, and has no saved state from that time"
+    lowest = epoch.hidden_through + 1
+    if epoch.last_dropped and snapshot is not None:
+        lowest = snapshot.position + 1
+    problem = f"cannot load stream {stream!r} before position {before}: {cause}; pass before={lowest} or later"
+    return CompactedCursorError(before, lowest, stream, problem)

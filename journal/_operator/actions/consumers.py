@@ -1,0 +1,386 @@
+"""An operator's actions on a consumer. None of them decodes an event, or needs the consumer to be running."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._consumers.events.unfinished_effects import named_after
+from journal._consumers.progress import deferred, ownership
+from journal._consumers.repairs import answers, cursor_actions
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_bool, check_choice, check_int
+from journal._effects import ledger
+from journal._format.records import (
+    ACCEPTED,
+    FAILED,
+    VIA_RESOLVE,
+    ActionRow,
+    ConsumerFailure,
+    CursorRow,
+    StoredEffectEvent,
+)
+from journal._log import cursors, reading, streams
+from journal.errors import EffectConflictError
+from journal.values import Committed
+from journal.values.admin import CursorAction, CursorMove
+
+
+def retry(
+    ctx: Context, name: str, skipped: int | None, action: ActionRow, listed: CursorAction | None = None
+) -> Steps[bool]:
+    """End a consumer's delay, or let it try a skipped event. See `Admin.retry_consumer`."""
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        if skipped is None:
+            if row.failure is not None:
+                return action, replace(row, failure=replace(row.failure, not_before=0))
+            return (action, row) if any(deferred.read_failures(reader, name, row)) else None
+        last = cursor_actions.read_last(reader, name, check_int(skipped, "skipped"), ctx.action_indexes.copy())
+        is_blocking = last is None and listed is None and deferred.read_failure(reader, name, row, skipped)
+        if is_blocking and not deferred.has_passed(reader, name, row, skipped):
+            return replace(action, position=skipped), row  # Without a stream, this does not count as a skipped event.
+        if last is None or _has_changed(listed, last):
+            return None
+        if refused := answers.find_refused(reader, skipped, [last.key]):
+            raise ValueError(
+                f"effect {decode_key(refused)!r} was refused, so a retry would not send it; "
+                "resolve it as not performed, as `journal show` describes"
+            )
+        return replace(action, position=last.position, stream=last.stream, op_id=last.op_id, key=last.key), row
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def pause(ctx: Context, name: str, action: ActionRow) -> Steps[bool]:
+    """Pause a consumer, and return whether it was running before. See `Admin.pause`."""
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        if row.kind not in cursors.EFFECT_KINDS:
+            raise ValueError(f"cursor {name!r} runs no effects; pass the name of a consumer or of a call of recover()")
+        is_paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause is not None
+        return None if is_paused else (action, row)
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def resume(ctx: Context, name: str, action: ActionRow, expected: int | None) -> Steps[bool]:
+    """End a consumer's pause, and return whether it had the expected one. See `Admin.resume`."""
+    if expected is not None:
+        check_int(expected, "expected_position")
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause
+        if paused is None or expected not in (None, paused.at):
+            return None
+        return action, replace(row, active_at=max(row.active_at, action.at))  # The pause must not count as a stall.
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def _commit_if_chosen(
+    ctx: Context, name: str, choose: Callable[[_store.Reader], cursor_actions.Change | None]
+) -> Steps[bool]:
+    yield from Read(partial(require_cursor, name=name))
+    yield from Read(lambda store: cursor_actions.read_index(store, name, ctx.action_indexes), is_long=True)
+    return (yield from cursor_actions.commit(name, choose, None, ctx.action_indexes)) > 0
+
+
+def dismiss(
+    ctx: Context, name: str, position: int, action: ActionRow, listed: CursorAction | None = None
+) -> Steps[bool]:
+    """Give up an event that a consumer has skipped, or whose effect has failed. See `Admin.dismiss_event`."""
+    action = replace(action, position=check_int(position, "position"))
+    yield from Read(partial(require_cursor, name=name))
+    seen = yield from Read(
+        lambda store: cursor_actions.read_last(store, name, position, ctx.action_indexes), is_long=True
+    )
+    failed = None if seen else (yield from Read(partial(_find_failed, name, position), is_long=True))
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        last = cursor_actions.read_last(reader, name, position, ctx.action_indexes.copy())
+        if _has_changed(listed, last):
+            return None
+        if last is not None:
+            _check_answered(reader, last)
+            done = replace(action, stream=last.stream, op_id=last.op_id, key=last.key)
+            return None if last.action == "dismiss" else (done, row)
+        # A dismissed event can be retried. For one that was handled, that would run any intent with a new key.
+        if failed is None or ledger.read_effect(reader, failed.record.key) != failed:
+            return None
+        # A running consumer passes a refusal before it saves its cursor.
+        is_passed = deferred.has_passed(reader, name, row, position) or ledger.is_permanent(failed.record)
+        event = answers.readable_event(reader, row, position)
+        if event is None or not is_passed:
+            return None
+        return replace(action, stream=event.stream, op_id=event.op_id, key=failed.record.key), row
+
+    return (yield from cursor_actions.commit(name, choose, None, ctx.action_indexes)) > 0
+
+
+def _check_answered(reader: _store.Reader, last: ActionRow) -> None:
+    """Raise if an event's retry has reached an effect whose outcome an operator has yet to check."""
+    if last.action not in ("failed", "retry") or not last.key:  # A retry stays queued if its process is killed.
+        return
+    record = ledger.record_of(ledger.read_effect(reader, last.key))
+    if record is not None and answers.is_unanswered(record):
+        raise ValueError(
+            f"cannot dismiss the event at position {last.position}, because its effect {record.key!r} may have "
+            "happened; check the provider, and resolve the effect first"
+        )
+
+
+def _has_changed(listed: CursorAction | None, last: ActionRow | None) -> bool:
+    """Return whether an operator has chosen an event from a list that no longer shows its last action."""
+    if listed is None:
+        return False
+    return last is None or cursor_actions.action_of(last) != replace(listed, waits_for=None)
+
+
+def _find_failed(name: str, position: int, reader: _store.Reader) -> ledger.State | None:
+    """Return the state of an effect that has failed for a consumer's event."""
+    for row in _failure_candidates(name, position, reader):
+        entry = row.record
+        is_failure = row.problem is None and isinstance(entry, StoredEffectEvent) and entry.phase is FAILED
+        if not is_failure or ledger.is_handled(entry):
+            continue
+        # Without a name, the effect is from before the program has passed one to `recover`.
+        if entry.consumer in (name, "") and entry.event_position == position:
+            state = ledger.read_effect(reader, entry.key)
+            if state is not None and state.position == row.position:  # The log also has outdated records.
+                return state
+    return None
+
+
+def _failure_candidates(name: str, position: int, reader: _store.Reader) -> Iterator[_store.Row]:
+    """Yield the records that are likely to have an event's failure, and only then all failures."""
+    if not 0 < position <= reader.head():
+        return
+    if event := answers.readable_event(reader, require_cursor(reader, name), position):
+        yield from named_after(event, ledger.phase_prefix(FAILED), reader)
+        yield from reader.read_log(position, _store.PAGE_RECORDS)
+        yield from ledger.scan_phases(reader, FAILED)
+
+
+def skip(ctx: Context, name: str, position: int, action: ActionRow, *, force: bool) -> Steps[None]:
+    """Let a consumer pass the event at which it has failed, or else any unread one. See `Admin.skip_event`."""
+    check_bool(force, "force")
+    action = replace(action, position=check_int(position, "position"))
+    restored_at = ctx.store.restored_at
+    seen = yield from Read(partial(require_cursor, name=name))
+    _check_movable(name, seen)
+    first = yield from Read(lambda reader: reading.Scan(reader, seen.stream, seen.cursor).first(), is_long=True)
+    event = yield from Read(partial(_unread_event, seen, position), is_long=True)
+    is_first = first is not None and first.position == position
+    outdated = yield from Read(partial(_outdated_failure, name, seen, position), is_long=True)
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change:
+        row = require_cursor(reader, name)
+        if not row.kind:
+            raise ValueError(f"cursor {name!r} has no consumer; pass the event with `journal cursor --to {position}`")
+        refusal = f"consumer {name!r} is not stopped at position {position}; see `journal status` again"
+        is_unread = not deferred.has_passed(reader, name, row, position) and row.stream == seen.stream
+        if event is None or not is_unread or row.kind not in cursors.EFFECT_KINDS:
+            raise ValueError(refusal)
+        is_next = is_first and row.cursor == seen.cursor
+        failure = read_failure(reader, name, row, position)
+        if failure == outdated:
+            failure = None
+        has_failed_earlier = failure is not None and not (failure.position or is_next)
+        if has_failed_earlier:
+            # After a restore, a lost skip has to be repeated before the consumer can reach its event.
+            if not (force and _is_held(ctx, reader, name)):
+                raise ValueError(refusal)
+            failure = None
+        if read_success(reader, failure):
+            raise ValueError(refusal)
+        if not force:
+            if failure is None:  # A process that dies saves none.
+                raise ValueError(f"{refusal}, or use force if this event ends its process")
+            _check_outcomes_known(reader, name, replace(row, cursor=position - 1, failure=failure), position)
+        key = None if failure is None else failure.key
+        done = replace(action, previous=row.cursor, stream=event.stream, op_id=event.op_id, key=key)
+        return done, moved_row(row, position, action.at) if is_next else row
+
+    yield from _commit(name, choose, restored_at)
+
+
+def _is_held(ctx: Context, reader: _store.Reader, name: str) -> bool:
+    """Return whether a pause or an unconfirmed restore keeps a consumer from starting effects."""
+    restore = _store.read_restored(reader)
+    is_unconfirmed = restore is not None and not restore.confirmed_at
+    return is_unconfirmed or cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause is not None
+
+
+def move(
+    ctx: Context, name: str, to: object, action: ActionRow, *, expected: int | None, force: bool, dry_run: bool
+) -> Steps[CursorMove]:
+    """Move or delete a cursor. See `Admin.move_cursor`."""
+    check_bool(force, "force")
+    check_bool(dry_run, "dry_run")
+    restored_at = ctx.store.restored_at
+    seen = yield from Read(partial(require_cursor, name=name))
+    preview = yield from Read(partial(_preview, name, seen, to), is_long=True)
+    target = preview.cursor
+
+    def choose(reader: _store.Reader) -> cursor_actions.Change:
+        row = require_cursor(reader, name)
+        is_unexpected = expected is not None and check_int(expected, "expected_position") != row.cursor
+        # Only the progress of a running consumer leaves the preview's checks valid.
+        has_changed = row.cursor < seen.cursor or (row.kind, _start(row)) != (seen.kind, _start(seen))
+        deletes_changed_row = target is None and row != seen
+        if is_unexpected or has_changed or deletes_changed_row:
+            raise ValueError(f"cursor {name!r} has changed, and is at position {row.cursor}; preview the move again")
+        if preview.unhandled and not force:
+            raise ValueError(
+                f"consumer {name!r} may never have handled {preview.unhandled:,} of these events, and would run their "
+                f"effects now; move it to {_start(row)} or later, or use force"
+            )
+        may_skip_events = target is None or target > row.cursor
+        if not force and may_skip_events:
+            _check_outcomes_known(reader, name, row, target or sys.maxsize)
+        if not force and target is None:
+            cursor_actions.check_deletable(reader, name)
+        if not force and preview.resends:
+            raise ValueError(
+                f"consumer {name!r} has yet to resend {preview.resends:,} of these events, which would then never be "
+                "sent; let it run first, or use force"
+            )
+        done = replace(action, position=target, previous=row.cursor)
+        if target is None:
+            return replace(done, action="delete"), None
+        streams.check_not_compacted(reader, row.stream, target)
+        start = target if target > row.cursor and preview.events else min(target, _start(row))
+        moved = replace(moved_row(row, target, action.at), start=start)
+        if target < row.cursor:  # The deferred events' rows do not show which of the earlier ones have to run again.
+            moved = replace(moved, read_through=None, waiting=None)
+        return done, moved
+
+    if not dry_run:
+        yield from _commit(name, choose, restored_at)
+        yield from deferred.delete_void_rows(name)
+    return preview
+
+
+def _preview(name: str, row: CursorRow, to: object, store: _store.Store) -> CursorMove:
+    if isinstance(to, str):
+        check_choice(to, "to", "end")
+    target = store.head() if to in (None, "end") else check_int(to, "to")
+    if to is not None:
+        _check_movable(name, row)
+        streams.check_cursor(store, row.stream, target)
+    elif ownership.is_running(store, row):
+        raise ValueError(f"consumer {name!r} is running; remove it from the code before you delete its cursor")
+    past = cursor_actions.read_actions(store, name)
+    passed = cursor_actions.read_passed(store, past)
+    after, through = sorted((target, row.cursor))
+    count = given_up = len(cursor_actions.read_skipped(store, past)) if to is None else 0
+    unhandled, oldest_at = 0, None
+    for event in chain.from_iterable(reading.Scan(store, row.stream, after, through=through).remaining(through)):
+        has_settled = target > row.cursor and deferred.has_passed(store, name, row, event.position)
+        if event.position not in passed and not has_settled:
+            count += 1
+            unhandled += event.position <= _start(row)
+            oldest_at = min(event.at, oldest_at or event.at)
+    return CursorMove(
+        previous=row.cursor,
+        cursor=None if to is None else target,
+        events=count,
+        unhandled=unhandled,
+        oldest_at=oldest_at,
+        skipped=given_up,
+        resends=len(_unread_resends(store, name, row, target) - passed.keys()),
+    )
+
+
+def _unread_resends(reader: _store.Reader, name: str, row: CursorRow, through: int) -> set[int]:
+    """Return the events up to a position that are to be sent again after an answer, but only because they are unread.
+
+    The resend of a passed event is stored as an action instead, and a move keeps that.
+    """
+    if through <= row.cursor:
+        return set()
+    failed = (state.record for state in _store.checked(ledger.scan_phases(reader, FAILED)))
+    answered = (each for each in failed if each.via is VIA_RESOLVE)
+    positions = {each.event_position for each in answered if each.consumer == name and each.event_position <= through}
+    return deferred.unpassed(reader, name, row, positions)
+
+
+def _commit(
+    name: str, choose: Callable[[_store.Reader], cursor_actions.Change], restored_at: int | None
+) -> Steps[None]:
+    if not (yield from cursor_actions.commit(name, choose, restored_at, {})):
+        raise ValueError(f"cursor {name!r} was not changed, because a failover has lost commits; see `journal status`")
+
+
+def moved_row(row: CursorRow, position: int, at: int) -> CursorRow:
+    """Return the row of a moved cursor. The owner stays, so that no standby overtakes its running effects."""
+    return replace(row, cursor=position, at=at, active_at=at, failure=None, is_resting=False)
+
+
+def _start(row: CursorRow) -> int:
+    return row.cursor if row.start is None else row.start
+
+
+def require_cursor(reader: _store.Reader, name: str) -> CursorRow:
+    """Read a cursor that an operator has named. Raise `ValueError` if there is none."""
+    row = cursors.read_row(reader, name)
+    if row is None:
+        raise ValueError(f"no consumer has the name {name!r}; list them with `journal status`")
+    return row
+
+
+def _check_movable(name: str, row: CursorRow) -> None:
+    if row.kind in cursors.READ_MODEL_KINDS:
+        raise ValueError(
+            f"consumer {name!r} is a read model, which continues from its own checkpoint; "
+            "change its function to handle or ignore the event, or rebuild the read model"
+        )
+
+
+def _unread_event(row: CursorRow, position: int, reader: _store.Reader) -> Committed | None:
+    """Return the event at a position, if the cursor has yet to read it."""
+    if not row.cursor < position <= reader.head():
+        return None
+    return reading.Scan(reader, row.stream, position - 1, through=position).first()
+
+
+def read_failure(reader: _store.Reader, name: str, row: CursorRow, position: int) -> ConsumerFailure | None:
+    """Return an event's failure, with its position. Otherwise return any that the cursor has for its next event."""
+    if failed := deferred.read_failure(reader, name, row, position):
+        return replace(failed.failure, position=position)
+    return row.failure if row.failure and row.failure.position in (0, position) else None
+
+
+def _outdated_failure(name: str, row: CursorRow, position: int, store: _store.Store) -> ConsumerFailure | None:
+    """Return the result of `read_failure` if a process has got past it, but has died before it could save that."""
+    failure = read_failure(store, name, row, position)
+    success = read_success(store, failure)
+    return failure if success and not ownership.live_owner(store, success.owner) else None
+
+
+def read_success(reader: _store.Reader, failure: ConsumerFailure | None) -> StoredEffectEvent | None:
+    """Return the outcome with which a retry has got past the effect that stopped the consumer, if there is one."""
+    if failure is None or failure.key is None or failure.reason in ("conflict", "corrupt"):
+        return None
+    state = ledger.read_effect(reader, failure.key)
+    return state.record if state and state.record.phase is ACCEPTED and state.record.via is not VIA_RESOLVE else None
+
+
+def _check_outcomes_known(reader: _store.Reader, name: str, row: CursorRow, through: int) -> None:
+    """Raise if the cursor would pass an unfinished effect that may have happened."""
+    unfinished = chain(_store.scan_all(reader, _store.OPEN), _store.scan_all(reader, _store.UNRESOLVED))
+    for state in _store.checked(unfinished):
+        if cursor_actions.needs_force(name, row, through, state.record):
+            problem = "it may have happened; use force to go on, and then check the provider and resolve it"
+            raise EffectConflictError(decode_key(state.record.key), problem, ledger.record_of(state))

@@ -1,0 +1,57 @@
+"""Acknowledging the effects that are missing since a restore."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+
+from journal._audit.log_reader import ACKNOWLEDGE_LOST
+from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
+from journal._core.requests import Context, Log, Read, Steps
+from journal._effects.after_restore import logged_effects
+from journal._operator.actions import duplicates
+from journal._operator.reports import missing_effects, overview
+from journal._store import PAGE_RECORDS, Decision
+from journal.errors import Key
+
+
+def acknowledge_key(key: Key, position: int | None, *, actor: str, reason: str) -> Steps[bool]:
+    """Acknowledge a known duplicate, or else a missing effect. See `Admin.acknowledge`."""
+    if (yield from duplicates.acknowledge(encode_key(key), position, _note(actor, reason))):
+        return True
+    if position is not None:  # Only a duplicate has one.
+        return False
+    count = yield from _acknowledge([key_text(key)], actor, reason)
+    return count > 0
+
+
+def acknowledge_all(ctx: Context, *, actor: str, reason: str) -> Steps[int]:
+    """Acknowledge all missing effects, a page in each commit. See `Admin.acknowledge_lost`."""
+    status = yield from Read(lambda store: overview.status(store, ctx.now(), ctx.action_indexes), is_long=True)
+    if status.restore_unconfirmed:
+        raise ValueError("the restore is not confirmed yet. Confirm it, and let the consumers catch up first.")
+    if status.is_catching_up:
+        raise ValueError(
+            "consumers are still catching up, and may redo some of the missing effects. "
+            "Run `journal status`, and fix any consumer that is stuck or isn't running. "
+            "Try again once they have caught up, or acknowledge each effect by its key."
+        )
+    keys = (effect.key for effect in missing_effects.read_missing(ctx.store))
+    count = 0
+    while page := (yield from Read(lambda _: list(islice(keys, PAGE_RECORDS)), is_long=True)):
+        count += yield from _acknowledge(page, actor, reason)
+    return count
+
+
+def _acknowledge(texts: list[str], actor: str, reason: str) -> Steps[int]:
+    receipt = yield Decision(partial(logged_effects.acknowledge, texts, _note(actor, reason)))
+    acknowledged = receipt.write.answer
+    signed = {"action": ACKNOWLEDGE_LOST, "actor": actor, "reason": reason}
+    for effect in acknowledged:  # If another restore loses the acknowledgement, this line brings it back.
+        if candidates := keys_with_text(effect.key):
+            yield Log("info", "operator_action", {**signed, "key": decode_key(candidates[-1]), "head": effect.position})
+    return len(acknowledged)
+
+
+def _note(actor: str, reason: str) -> str:
+    return f"{reason} (by {actor})"

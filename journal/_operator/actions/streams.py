@@ -1,0 +1,244 @@
+"""Giving up the waiting events of one stream, and resending those that were given up.
+
+Both store an ordinary action for each event, in several commits, while the consumer may be running. So events are given
+up from the last to the first, whose failure holds back the others until then. They are resent from the first to the
+last, because each may run at once. After an interruption, the same call finishes the work.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+from itertools import chain, takewhile
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._consumers.loop import sleep
+from journal._consumers.progress import deferred, delays
+from journal._consumers.progress.deferred import ROWS_PER_COMMIT
+from journal._consumers.repairs import answers, cursor_actions
+from journal._core.requests import Context, Read, Steps
+from journal._effects import ledger
+from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
+from journal._log import cursors, reading
+from journal._operator.actions import resolution
+from journal._operator.actions.consumers import moved_row, read_failure, read_success, require_cursor
+from journal.errors import NotPerformed
+from journal.values.admin import StreamChange
+
+_UNSETTLED_TABLES: Final = (_store.OPEN, _store.UNRESOLVED)
+
+
+class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
+    """One call of `Admin.dismiss_stream` or `Admin.resend_stream`. `action` is the template for each event's action."""
+
+    ctx: Context
+    name: str
+    stream: str
+    action: ActionRow
+    through: int
+    force: bool
+    out_of_order: bool
+    dry_run: bool
+    restored_at: int
+
+    def dismiss(self) -> Steps[StreamChange]:
+        """Give up the stream's waiting events."""
+        events, blocked_at = yield from Read(self._read_waiting, is_long=True)
+        effects = yield from Read(partial(self._read_effects, _UNSETTLED_TABLES), is_long=True)
+        doubts = _in_doubt(effects) & events.keys()
+        # An event that is left out goes on, and may need the later ones, as an order needs its cancellation.
+        chosen = sorted(events) if self.force or not doubts else []
+        changed = len(chosen)
+        if not self.dry_run:
+            changed = 0
+            for start in reversed(range(0, len(chosen), ROWS_PER_COMMIT)):
+                batch = {position: events[position] for position in chosen[start : start + ROWS_PER_COMMIT]}
+                changed += yield from self._commit(partial(self._choose_dismissals, batch, blocked_at))
+        return StreamChange(changed, len(doubts), len(events) - changed, self.through)
+
+    def resend(self) -> Steps[StreamChange]:
+        """Queue the stream's given-up events."""
+        tables = (*_UNSETTLED_TABLES, ledger.phase_prefix(FAILED))
+        effects = yield from Read(partial(self._read_effects, tables), is_long=True)
+        refusals = {
+            position: state
+            for position, states in effects.items()
+            for state in states
+            if ledger.is_unhandled(state.record)
+        }
+        events = yield from Read(partial(self._read_given_up, refusals), is_long=True)
+        doubts = _in_doubt(effects)
+        # The later events must not overtake one that is left out.
+        chosen = list(takewhile(lambda position: self.force or position not in doubts, sorted(events)))
+        handled_later = yield from Read(partial(self._count_handled_later, events, refusals), is_long=True)
+        if handled_later and not self.out_of_order:  # One of them may be a cancellation.
+            chosen = []
+        if not self.dry_run:
+            for batch in _split_at(chosen, refusals):
+                if refusal := refusals.get(batch[0]):
+                    yield from self._withdraw(refusal)
+                # A withdrawal stores a skip. After a restore, only the times show that the retry has followed it.
+                yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
+        return StreamChange(len(chosen), len(doubts & events), len(events) - len(chosen), self.through, handled_later)
+
+    def _read_row(self, reader: _store.Reader) -> CursorRow:
+        row = require_cursor(reader, self.name)
+        if row.kind not in cursors.EFFECT_KINDS or row.stream not in (None, self.stream):
+            raise ValueError(
+                f"cursor {self.name!r} runs no effects for stream {self.stream!r}; "
+                "pass the name of a consumer or of a call of recover() that reads it"
+            )
+        return row
+
+    def _read_index(self, reader: _store.Reader) -> cursor_actions.ActionIndex:
+        return cursor_actions.read_index(reader, self.name, self.ctx.action_indexes)
+
+    def _read_effects(self, tables: tuple[bytes, ...], reader: _store.Reader) -> dict[int, list[ledger.State]]:
+        """Return the consumer's effects in some tables, by the position of their event."""
+        found = defaultdict(list)
+        for state in _store.checked(chain.from_iterable(_store.scan_all(reader, table) for table in tables)):
+            if state.record.consumer in (self.name, ""):  # The program may since have given `recover` a name.
+                found[state.record.event_position].append(state)
+        return found
+
+    def _read_waiting(self, reader: _store.Reader) -> tuple[dict[int, str], int]:
+        """Return the ID of each waiting or skipped event by position, and the failed event that holds them up, or 0."""
+        row, index = self._read_row(reader), self._read_index(reader)
+        pages = reading.Scan(reader, self.stream, row.cursor, through=self.through).remaining(self.through)
+        later = {event.position: event.op_id for page in pages for event in page if event.position not in index.passed}
+        unpassed = deferred.unpassed(reader, self.name, row, later)
+        events = self._of_stream(cursor_actions.read_lasts(reader, self.name, index.skipped, index))
+        events |= {position: later[position] for position in unpassed}
+        failed = (position for position, _ in deferred.read_failures(reader, self.name, row) if position in events)
+        blocked_at = next(failed, 0)
+        if not blocked_at and row.failure and (event := delays.read_failed_event(reader, row)):
+            blocked_at = event.position
+        # With `ordered_by`, some events of a stream can pass a failure. The unread ones may then be about to run too.
+        last_passed = max(later.keys() - unpassed, default=0)
+        if blocked_at > last_passed:
+            return events, blocked_at
+        unread = {position for position in unpassed if position > row.last_read}
+        return {position: op_id for position, op_id in events.items() if position not in unread}, blocked_at
+
+    def _read_given_up(self, refusals: dict[int, ledger.State], reader: _store.Reader) -> set[int]:
+        self._read_row(reader)
+        index = self._read_index(reader)
+        lasts = cursor_actions.read_lasts(reader, self.name, index.passed - index.queued, index)
+        refused = {position for position, state in refusals.items() if state.record.consumer}
+        own = {position for position in refused - index.passed if position <= self.through}
+        return {*self._of_stream(lasts), *dict(answers.readable_events(reader, self.stream, sorted(own)))}
+
+    def _count_handled_later(self, events: set[int], refusals: dict[int, ledger.State], reader: _store.Reader) -> int:
+        """Count the stream's events after the first of `events` that the consumer has handled, fully or in part.
+
+        This ignores `through`, because a cancellation can arrive and run while the operator reads the preview.
+        """
+        if not events:
+            return 0
+        first = min(events)
+        following = reading.Scan(reader, self.stream, first).first()
+        if following is None:
+            return 0
+
+        # The cursor is saved late, and doesn't show that an event has failed halfway. Only the effects show that.
+        succeeded = self._read_succeeded(reader, following.position)
+        in_doubt = _in_doubt(self._read_effects(_UNSETTLED_TABLES, reader))
+        pages = reading.Scan(reader, self.stream, first).remaining(sys.maxsize)
+        later = {event.position for page in pages for event in page}
+        waiting = deferred.unpassed(reader, self.name, self._read_row(reader), later)
+        finished = later.difference(waiting, refusals, self._read_index(reader).passed)
+        begun = later & (succeeded | (in_doubt - events))  # `force` decides about the doubts of `events`.
+        return len(finished | begun)
+
+    def _read_succeeded(self, reader: _store.Reader, after: int) -> set[int]:
+        """Return the events of any stream for which the consumer has recorded a success after a position."""
+        positions: set[int] = set()
+        head = reader.head()
+        while after < head and (page := reader.read_log(after, _store.PAGE_RECORDS)):
+            entries = (row.record for row in page if isinstance(row.record, StoredEffectEvent))
+            own = (entry for entry in entries if entry.consumer in (self.name, ""))
+            positions.update(entry.event_position for entry in own if entry.phase is ACCEPTED)
+            after = page[-1].position
+        return positions
+
+    def _of_stream(self, lasts: dict[int, ActionRow]) -> dict[int, str]:
+        """Return the IDs of those of some skipped or dismissed events that are selected."""
+        return {
+            position: last.op_id or ""
+            for position, last in lasts.items()
+            if last.stream == self.stream and position <= self.through
+        }
+
+    def _choose_dismissals(
+        self, batch: dict[int, str], blocked_at: int, reader: _store.Reader
+    ) -> cursor_actions.Change | None:
+        """Dismiss those of some events that still wait."""
+        row = self._read_row(reader)
+        failure = read_failure(reader, self.name, row, blocked_at)
+        is_its_failure = failure is not None and (failure.position > 0 or row.cursor < blocked_at)
+        is_blocked = failure is not None and is_its_failure and not read_success(reader, failure)
+        if 0 < blocked_at <= max(batch) and not is_blocked:  # These events may have run, although no save shows it yet.
+            return None
+        index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
+        waiting = (deferred.unpassed(reader, self.name, row, batch) - index.passed) | (batch.keys() & index.skipped)
+        effects = self._read_effects(_UNSETTLED_TABLES, reader)
+        if not self.force and waiting & _in_doubt(effects):  # An attempt has begun meanwhile.
+            return None
+        if failure and not failure.position and blocked_at in waiting:  # It is the cursor's next event.
+            row = moved_row(row, blocked_at, self.action.at)
+        keys = {position: states[0].record.key for position, states in effects.items()}
+        actions = [self._action_on(position, batch[position], keys.get(position)) for position in sorted(waiting)]
+        return (*actions, row) if actions else None
+
+    def _choose_retries(self, batch: list[int], now: int, reader: _store.Reader) -> cursor_actions.Change | None:
+        """Queue those of some events that are still given up. The consumer returns to an unread one by itself."""
+        index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
+        lasts = cursor_actions.read_lasts(reader, self.name, set(batch) - index.queued, index)
+        actions = [replace(self._action_on(position, last.op_id, last.key), at=now) for position, last in lasts.items()]
+        return (*actions, self._read_row(reader)) if actions else None
+
+    def _action_on(self, position: int, op_id: str | None, key: bytes | None) -> ActionRow:
+        return replace(self.action, position=position, stream=self.stream, op_id=op_id, key=key)
+
+    def _withdraw(self, refusal: ledger.State) -> Steps[None]:
+        """Let a refused effect run again."""
+        key, actor = decode_key(refusal.record.key), self.action.actor
+        outcome, reason = NotPerformed("resent with its stream"), f"{self.action.reason} (by {actor})"
+        return resolution.resolve(self.ctx, key, outcome, refusal.position, reason, actor=actor)
+
+    def _commit(self, choose: Callable[[_store.Reader], cursor_actions.Change | None]) -> Steps[int]:
+        began_at = self.ctx.monotonic()
+        yield from Read(self._read_index, is_long=True)  # This only saves reads in the decision.
+        count = yield from cursor_actions.commit(self.name, choose, self.restored_at, self.ctx.action_indexes)
+        if self.ctx.store.restored_at != self.restored_at:
+            raise ValueError(f"a failover has lost commits while stream {self.stream!r} was changed; repeat the call")
+        # The consumer starts nothing until it has read each commit, so they must not follow each other at once.
+        if count == ROWS_PER_COMMIT:
+            yield from sleep(self.ctx.monotonic() - began_at, Read(reading.head))
+        return count
+
+
+def _in_doubt(effects: dict[int, list[ledger.State]]) -> set[int]:
+    """Return the events that have an effect that may have happened."""
+    return {
+        position
+        for position, states in effects.items()
+        if any(ledger.may_have_happened(each.record) for each in states)
+    }
+
+
+def _split_at(positions: list[int], refusals: dict[int, ledger.State]) -> list[list[int]]:
+    """Split events into commits. A refusal starts one, because its event may run as soon as it is withdrawn."""
+    batches: list[list[int]] = []
+    for position in positions:
+        if not batches or position in refusals or len(batches[-1]) == ROWS_PER_COMMIT:
+            batches.append([])
+        batches[-1].append(position)
+    return batches

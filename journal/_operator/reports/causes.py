@@ -1,0 +1,51 @@
+"""Why an effect has stopped, and which effects have the same cause."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from journal._codec.text import mask_varying
+from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_refusal
+from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
+from journal._store import Reader, Row, digest, encode, superseded
+
+_CODE: Final = re.compile(
+    r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1
+    r"|(?<![\w/.-])(?:[45]\d\d|[A-Z]\d\d)\b"  # 402 or R01
+    r"| [(\[]\d{1,4}[)\]]"  # refused (51)
+    r"|(?:(?i:code|errno|error|reason|result|status)\W{1,4}|\b[A-Z]\w+: )[A-Z]*\d{1,6}(?:\.\d+)*\b"
+    r"|(?<![\w/.-])(?<!\d[:,])(?P<lone>\d{2,3})(?![\w/@-]|[.:,]\d)"  # 51, but not 12:30 or 10.50
+)
+"""A status or error code. It may be all that distinguishes an expired API key from a declined card."""
+
+
+def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool) -> str | None:
+    """Return why an effect is in its state, or `None` if it is running or has succeeded by itself."""
+    entry = state.record
+    if entry.phase is INTENT and is_running:
+        return None
+    refusal = entry.error or "the refusal was erased"
+    if is_unconfirmed_refusal(entry):
+        return f"A retry was refused, and a lookup has yet to rule out an earlier success: {refusal}"
+    if is_found_after_refusal(entry):
+        return f"An attempt was refused, but the lookup found a result: {refusal}"
+    if entry.error or entry.phase in (ACCEPTED, FAILED) or entry.via is VIA_RESOLVE:
+        return entry.error or entry.reason
+    # The record that makes an effect uncertain does not repeat the error of the attempt.
+    error = error_before(reader, state) if entry.phase is UNCERTAIN else None
+    return error or "The attempt was interrupted"
+
+
+def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
+    """Return the error in an effect's previous record, if there is one."""
+    previous = superseded(state.position, state.record)
+    return getattr(reader.read_records([previous])[0].record, "error", None) if previous else None
+
+
+def effect_group(name: str | None, cause: str, own: set[str]) -> str:
+    """Return the ID that the effects with one name and one cause share. `own` is as in `mask_varying`."""
+    error_type = re.split(r"\W", cause, maxsplit=1)[0]  # Masking would hide the digits in the name of a type.
+    # A number in `own` counts only if something else marks it as a code.
+    codes = [code[0] for code in _CODE.finditer(cause) if code["lone"] not in own]
+    return digest(encode((name, codes, error_type, mask_varying(cause, own)))).hex()[:10]

@@ -1,0 +1,100 @@
+"""What an operator should do about each `CursorStatus.reason`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal._codec.text import format_second
+from journal._consumers.events import crashes
+from journal._log import cursors
+from journal._operator.reports.effect_states import ADVICE
+from journal.values.admin import CursorStatus
+
+_ADVICE: Final = {
+    "hung": "Restart the process, and give the call a timeout.",
+    "unattended": "Start the consumer, or delete its cursor if it is no longer needed.",
+    "crashing": "Find out what ends the processes, such as a lack of memory at this event or a later one. "
+    "A consumer of effects can pass that event with `journal skip --force`.",
+    "failed": "The effect is tried again when the consumer next runs.",
+    "error": "Fix the cause, and restart the consumer if it has ended.",
+    "unordered": "Change ordered_by so that it accepts this event, and deploy that.",
+    "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
+    "result-rejected": ADVICE["result-rejected"],
+    "restored": "It runs at the first retry after the confirmation and the grace period. If reconcile fails, fix that.",
+    "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
+    "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again. "
+    "If the effect has failed permanently, check that all callers of its key have an on_permanent_failure.",
+    "changed": "Nothing was sent for this effect since the restore. Compare all events of its request with the "
+    "provider's records; `journal status --full` lists the logged effects. Unless the difference is harmless, skip and "
+    "dismiss the changed events, and send only what is missing, under a new key or ID.",
+    "orphaned": "Make intents return this key again. If you removed it on purpose, resolve it if it may have happened, "
+    "and then skip the event. To run the event's other effects instead, pass on_orphaned='ignore'. "
+    "That does not apply if this effect has failed permanently, as a declined charge does.",
+    "skipped": "The consumer waits for as long as its on_unresolved option answers 'skip'.",
+    "resolved": "The effect was resolved. The consumer continues at its next retry or start.",
+    "corrupt": "Run `journal store verify`, and restore a backup if the log is corrupt.",
+    "unusable": "Delete the cursor, or move it. That skips the effects of every event that it passes.",
+    "distant": "The cursor is too far behind to find its next event. Run its consumer, or delete the cursor.",
+}
+_READ_MODEL_ADVICE: Final = _ADVICE | {
+    "error": "A running read model keeps retrying. If it can't apply the event, change its function and deploy that. "
+    "If its tables are wrong, call its rebuild().",
+    "unattended": "Start the read model, or delete its cursor if it is no longer needed. "
+    "If you have gone back to a lower version of it, call its rebuild().",
+    "unusable": "The journal lacks events that the read model needs. Restore its tables from a backup, or remove it.",
+}
+_RECOVER_ADVICE: Final = _ADVICE | {
+    "failed": "The effect is tried again only when your program next calls recover().",
+    "error": "Fix the cause. The event is tried again only when your program next calls recover().",
+    "unresolved": "Your program must call recover() again, unless it is sleeping through the grace period. "
+    "If the effect's reconcile function fails, fix that.",
+    "restored": "It runs when your program calls recover() after the confirmation and the grace period. "
+    "If reconcile fails, fix that.",
+    "skipped": "Each call of recover() stops here for as long as its on_unresolved option answers 'skip'.",
+    "resolved": "The effect was resolved. The cursor moves on when your program next calls recover().",
+    "distant": "The cursor is too far behind to find its next event. Run its program, or delete the cursor.",
+}
+_RETRYING_ADVICE: Final = {
+    "failed": "The consumer tries the effect again by itself.",
+    "error": "Fix the cause. The consumer tries again by itself.",
+    "unresolved": _ADVICE["unresolved"],
+    "restored": _ADVICE["restored"],
+}
+"""The advice while a consumer is running, for each reason that its next attempt can end."""
+UNORDERED_ADVICE: Final = "No later event of any stream starts, because ordered_by cannot place this one in a group."
+BOUND_ADVICE: Final = (
+    "No new event of any stream starts, because too many effects may have happened. "
+    "Fix the cause of their failures, or check the provider and resolve them. A higher concurrency allows more."
+)
+PAUSED_ADVICE: Final = "It is paused, so no effect starts and no retry runs until you resume it."
+HELD_ADVICE: Final = "The retry of this event has failed, and later events wait for it. Retry or dismiss it."
+_CRASH_ADVICE: Final = "Find out what ends the process, such as a lack of memory in this effect, or skip the event."
+_DELAY_ADVICE: Final = "The provider has asked for a delay. A running consumer tries again when it ends."
+_RECOVER_DELAY_ADVICE: Final = (
+    "The provider has asked for a delay. The first call of recover() after its end tries again."
+)
+_ADVICE_BY_KIND: Final = {
+    cursors.READ_MODEL_KIND: _READ_MODEL_ADVICE,
+    cursors.RECOVER_KIND: _RECOVER_ADVICE,
+}
+
+
+def advice_for(status: CursorStatus) -> str | None:
+    if status.reason == crashes.CRASHING and status.key is not None:
+        return _CRASH_ADVICE
+    if status.retry_at is not None:
+        return _RECOVER_DELAY_ADVICE if status.kind == cursors.RECOVER_KIND else _DELAY_ADVICE
+    texts = _ADVICE_BY_KIND.get(status.kind or "", _ADVICE)
+    return status.advice or texts.get(status.reason or "")
+
+
+def with_next_attempt(status: CursorStatus, due_at: int, now: int) -> CursorStatus:
+    has_retry_loop = status.is_running and status.kind in ("consume", "project")
+    advice = _RETRYING_ADVICE.get(status.reason or "")
+    if not has_retry_loop or advice is None:
+        return status
+    if due_at > now:
+        advice += f" Its next attempt is due by {format_second(due_at)} UTC."
+    return replace(status, advice=advice)

@@ -1,0 +1,162 @@
+"""What a saved failure means now, and when it needs an operator."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._codec.text import format_second
+from journal._consumers.events import crashes
+from journal._consumers.progress.failures import NEEDS_OUTCOME
+from journal._effects import ledger
+from journal._format import records
+from journal._log import cursors
+from journal._operator.reports.causes import cause_of, error_before
+from journal._operator.reports.effect_states import ADVICE, recorded_state
+from journal.values import Committed, EffectRecord
+from journal.values.admin import CursorStatus
+
+WAITING_NANOSECONDS_MAX: Final = 7 * 86_400 * 10**9
+"""How long an event may be skipped or failing, which holds up all forgetting. Senders of webhooks give up earlier."""
+STUCK_SECONDS: Final = 300
+"""How long an effect may fail before a cursor is stuck. A program that calls `recover` has no `Retry` to use up."""
+_OUTCOME_ADVICE: Final = (
+    "The effect may have happened. Because it has an on_permanent_failure, its event can't continue while it is "
+    "uncertain. Check the provider, and resolve the effect as accepted or as not performed."
+)
+_HANDLER_ADVICE: Final = (
+    "The effect's failure was handled, and the compensations may be unfinished. Make intents return this key again, "
+    "with its request and its on_permanent_failure. If nothing is left to do, skip and dismiss the event."
+)
+_CRASH_ERROR: Final = "The effect has had several attempts, and a process has ended while running it."
+
+
+def with_failure(reader: _store.Store, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
+    if failure.reason == "changed":
+        return replace(status, error=failure.error, is_stuck=True, reason="changed")
+    if failure.key is None:
+        return replace(status, error=failure.error, is_stuck=failure.is_stuck, reason="error")
+    key = decode_key(failure.key)
+    if failure.reason == crashes.CRASHING:
+        return replace(status, error=_CRASH_ERROR, is_stuck=True, key=key, reason=failure.reason)
+    state = ledger.read_effect(reader, failure.key)
+    record = ledger.record_of(state)
+    if _is_resolved(status, failure, record):
+        return replace(status, key=key, reason="resolved")
+    is_probed = failure.reason == "unresolved" and state is None  # Only a lookup after a restore leaves no record.
+    if failure.reason == "restored" or is_probed:
+        return replace(
+            status, error="The effect is held after a restore.", is_stuck=failure.is_stuck, reason="restored"
+        )
+    # No process owns a cursor of `recover`, so only the effect shows that its next attempt is running.
+    is_running = status.is_running or failure.reason == "in_flight" or _is_being_attempted(reader, state)
+    error = cause_of(reader, state, is_running=is_running) if state and record else None
+    if error is None and state and state.record.phase is records.INTENT:  # A retry is running.
+        error = error_before(reader, state)
+    error = error or f"The consumer has stopped at an effect ({failure.reason})."
+    if failure.reason == "unresolved" and state is not None and ledger.has_succeeded(state.record):
+        return replace(status, error=error, is_stuck=True, key=key, reason="result-rejected")
+    if failure.reason == NEEDS_OUTCOME:
+        return replace(status, error=error, is_stuck=True, key=key, reason="uncertain", advice=_OUTCOME_ADVICE)
+    if failure.reason in ("conflict", "orphaned") and state is not None and ledger.is_handled(state.record):
+        status = replace(status, advice=_HANDLER_ADVICE)
+    if failure.reason == "uncertain" and state is not None:
+        name = recorded_state(asdict(ledger.event_of(state)), is_found=ledger.is_found(state.record))
+        return replace(status, error=error, is_stuck=True, key=key, reason="uncertain", advice=ADVICE[name])
+    return replace(status, error=error, is_stuck=failure.is_stuck, key=key, reason=failure.reason)
+
+
+def _is_being_attempted(store: _store.Store, state: ledger.State | None) -> bool:
+    if state is None or state.record.phase is not records.INTENT:
+        return False
+    return store.owner_status(state.record.owner) is not None
+
+
+def describe_grace(status: CursorStatus, effects: list[records.StoredEffectEvent], now: int) -> str | None:
+    """Return the end of the grace period for which a cursor waits, as a sentence, or `None` if there is none."""
+    if status.reason != "unresolved":
+        return None
+    for entry in effects:
+        if ledger.is_in_grace(entry, now) and decode_key(entry.key) == status.key:
+            return f"The grace period ends at {format_second(ledger.ended_at(entry) + entry.grace)} UTC."
+    return None
+
+
+def _is_resolved(status: CursorStatus, failure: records.ConsumerFailure, record: EffectRecord | None) -> bool:
+    """Return whether the effect at which a cursor stopped has been resolved since."""
+    if failure.reason == NEEDS_OUTCOME:
+        return record is None or record.phase != "uncertain"
+    if failure.reason == "uncertain":
+        awaits_operator = record is not None and record.phase == "uncertain" and record.via != "resolve"
+        return not awaits_operator
+    if failure.reason == "unresolved" and record is not None and record.via == "resolve":
+        # A consumer soon acts on any other answer, but the next call of `recover` may be a day away.
+        return record.phase == "accepted" or status.kind == cursors.RECOVER_KIND
+    return False
+
+
+def infer_failure(
+    status: CursorStatus, event: Committed, effects: list[records.StoredEffectEvent], now: int
+) -> records.ConsumerFailure | None:
+    """Find the failure of a cursor that `save_cursor` wrote, which stores none, among the effects of its next event."""
+    failing = _failing_effects(effects)
+    links = (event.position, (event.stream, event.epoch, event.op_id))
+    entry = next(filter(None, (failing.get((name, link)) for name in (status.name, "") for link in links)), None)
+    if entry is None or status.is_running:
+        return None
+    reason = {records.UNCERTAIN: "uncertain", records.FAILED: "failed"}.get(entry.phase, "unresolved")
+    is_stuck = reason == "uncertain" or _has_failed_for_long(entry, now)
+    return records.ConsumerFailure(entry.attempts, is_stuck, key=entry.key, reason=reason)
+
+
+def _failing_effects(effects: list[records.StoredEffectEvent]) -> dict[object, records.StoredEffectEvent]:
+    """Return the effects whose last attempt ended badly, by consumer and by their event's position or identity."""
+    return {
+        (each.consumer, each.event_position or decode_key(each.key)[:3]): each
+        for each in effects
+        if each.phase is not records.INTENT and each.reason != ledger.NOT_STARTED
+    }
+
+
+def is_recovery_stuck(
+    status: CursorStatus, failure: records.ConsumerFailure, effects: list[records.StoredEffectEvent], now: int
+) -> bool:
+    """Judge a failure of `recover` by its age. The program decides how often it calls, so the count means little."""
+    if failure.reason in ("in_flight", "restored"):  # A hung call and an unconfirmed restore are reported as such.
+        return False
+    if status.retry_at is not None and failure.count == 1:  # Further delays must not hide an endless refusal.
+        return (now - status.retry_at) / 1e9 >= STUCK_SECONDS
+    entry = next((each for each in effects if each.key == failure.key), None)
+    if entry is None:
+        return status.lag_seconds >= STUCK_SECONDS
+    return _has_failed_for_long(entry, now)
+
+
+def _has_failed_for_long(entry: records.StoredEffectEvent, now: int) -> bool:
+    if ledger.is_unconfirmed_refusal(entry):  # No attempt follows, so only its lookup can be overdue.
+        return (now - entry.at - entry.grace) / 1e9 >= STUCK_SECONDS
+    # Each further attempt starts another period, which must not hide an effect that fails every time.
+    is_only_waiting = entry.attempts <= 1 and ledger.is_in_grace(entry, now)
+    return not is_only_waiting and (now - entry.first_at) / 1e9 >= STUCK_SECONDS
+
+
+def has_retried_too_long(
+    status: CursorStatus, row: records.CursorRow, effects: list[records.StoredEffectEvent], now: int
+) -> bool:
+    """Return whether a failure has blocked a consumer for a week, however many attempts its `retry` has left."""
+    has_retry_loop = status.kind not in (None, cursors.RECOVER_KIND)
+    if not has_retry_loop or not status.error or status.is_stuck:
+        return False
+    for entry in effects:
+        if decode_key(entry.key) == status.key:
+            return now - entry.first_at >= WAITING_NANOSECONDS_MAX
+    is_resend = any(each.position == status.position for each in status.skipped)
+    if is_resend:  # Its age says nothing about the failure. `Status.long_skipped` reports it after a week.
+        return False
+    # No effect has recorded the first failure, for example because `intents` raises. The event has been due since
+    # it was appended, or since the cursor reached it if that was later.
+    due_nanoseconds = min(status.lag_seconds * 1e9, now - row.at)
+    return due_nanoseconds >= WAITING_NANOSECONDS_MAX

@@ -1,0 +1,324 @@
+"""How far each saved cursor is behind, and what holds it."""
+
+from __future__ import annotations
+
+import math
+from itertools import islice
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal import _store, errors
+from journal._consumers.events import crashes
+from journal._consumers.progress import delays, ownership
+from journal._consumers.repairs import answers, cursor_actions
+from journal._effects import ledger
+from journal._format import records
+from journal._log import cursors, reading, restores, streams
+from journal._log.metadata import stored_at
+from journal._operator.reports.cursor_advice import (
+    BOUND_ADVICE,
+    HELD_ADVICE,
+    PAUSED_ADVICE,
+    UNORDERED_ADVICE,
+    advice_for,
+    with_next_attempt,
+)
+from journal._operator.reports.cursor_failures import (
+    WAITING_NANOSECONDS_MAX,
+    describe_grace,
+    has_retried_too_long,
+    infer_failure,
+    is_recovery_stuck,
+    with_failure,
+)
+from journal._operator.reports.stalls import first_crash, stops_before, with_stall
+from journal._operator.reports.waiting import LISTED_MAX, FailedRetries, WaitingRows
+from journal.values import Committed
+from journal.values.admin import CursorAction, CursorStatus, WaitingEvent
+
+_PAGES_MAX: Final = 4
+"""How much of the log is searched for an event. Any number of effects can follow an abandoned cursor."""
+_STREAMS_MAX: Final = 250
+"""The most streams that are then searched one by one, because each takes several reads."""
+_POSTPONED_ERROR: Final = (
+    "ordered_by raised an exception for this event. It has no effects so far, but an earlier event may give it some."
+)
+
+
+class Selection(msgspec.Struct, frozen=True):
+    """The failed events to list: those of one stream or of all, and how many of them."""
+
+    stream: str | None = None
+    limit: int = LISTED_MAX
+
+
+_FIRST_OF_ALL: Final = Selection()
+
+
+def cursor_statuses(
+    store: _store.Store,
+    now: int,
+    indexes: cursor_actions.Indexes,
+    unsettled: list[ledger.State],
+    selection: Selection = _FIRST_OF_ALL,
+) -> list[CursorStatus]:
+    """Return the status of each saved cursor, sorted by name."""
+    rows = {row.key[1:].decode(errors="replace"): row for row in _store.scan_all(store, _store.CURSORS)}
+    effects = [state.record for state in unsettled]
+    return [_status(store, name, rows[name], effects, now, indexes=indexes, selection=selection) for name in rows]
+
+
+def consumer_state(status: CursorStatus) -> str:
+    """Return the name that the commands and the pages give to a consumer's state."""
+    if status.is_paused and not status.is_stuck:
+        return "paused"
+    if status.reason:
+        return "stuck" if status.is_stuck else "delayed"
+    if status.is_running:
+        return "running"
+    return "behind" if status.lag_seconds else "idle"
+
+
+def _status(
+    store: _store.Store,
+    name: str,
+    stored: _store.Row,
+    effects: list[records.StoredEffectEvent],
+    now: int,
+    *,
+    indexes: cursor_actions.Indexes,
+    selection: Selection,
+) -> CursorStatus:
+    status = CursorStatus(name, 0, 0.0, is_running=False)
+    try:
+        row = _store.decode_row(stored, records.CursorRow)
+        owner = ownership.live_owner(store, row.owner)
+        age = max(now - row.at, 0) / 1e9
+        status = CursorStatus(name, row.cursor, age, owner is not None, kind=row.kind, unread_seconds=age)
+        if owner is not None:
+            status = replace(status, pid=owner.pid, host=owner.host)
+        listing = cursor_actions.read_listing(store, name, row.revision, indexes)
+        skipped = cursor_actions.read_skipped(store, listing.skipped)
+        status = replace(status, skipped=_list_skipped(store, row, skipped), actions=listing.actions)
+        waiting = WaitingRows(store, name, row, indexes[name], skipped)
+        status = waiting.with_counts(status)
+        pause = indexes[name].pause
+        if pause is not None:  # It is not expected to make progress, so that is no sign of a stall.
+            row = replace(row, active_at=now)
+        status = _Diagnosis(store, row, waiting, effects, now).add_to(status, selection)
+        if pause is not None:
+            status = _with_pause(status, now - pause.at)
+    except (errors.CorruptRecordError, errors.CompactedCursorError, errors.InvalidCursorError) as error:
+        reason = "corrupt" if isinstance(error, errors.CorruptRecordError) else "unusable"
+        status = replace(status, error=f"{type(error).__name__}: {error}", is_stuck=True, reason=reason)
+        return replace(status, advice=advice_for(status))
+    return status
+
+
+def _with_pause(status: CursorStatus, nanoseconds: int) -> CursorStatus:
+    """Add a pause that has lasted for some time. It hides no failure, but the advice about retries does not apply."""
+    return replace(
+        status,
+        is_paused=True,
+        reason=status.reason or "paused",
+        advice=f"{PAUSED_ADVICE} After that: {status.advice}" if status.is_stuck else PAUSED_ADVICE,
+        is_stuck=status.is_stuck or nanoseconds >= WAITING_NANOSECONDS_MAX,
+    )
+
+
+class _Diagnosis(msgspec.Struct, frozen=True):
+    """Finds the event that a cursor's status names, and its cause. `CursorStatus` gives the order of the causes."""
+
+    store: _store.Store
+    row: records.CursorRow
+    waiting: WaitingRows
+    effects: list[records.StoredEffectEvent]
+    now: int
+
+    def add_to(self, status: CursorStatus, selection: Selection) -> CursorStatus:
+        """Complete a status that has the cursor's own fields and counts."""
+        first, is_known = _next_event(self.store, self.row, self.waiting.passed_through())
+        status = self._at(status, first) if is_known else replace(status, reason="distant")
+        unread = first
+        if status.deferred_events:
+            unread, _ = _next_event(self.store, self.row, self.row.last_read)
+        if is_known:
+            status = replace(status, unread_seconds=self._age(unread))
+        if not status.deferred_events:
+            return self._with_advice(self._own_cause(status, first))
+
+        status = replace(status, waiting=self._list_waiting(status, selection))
+        found = self._own_cause(status, self._due_event(status, first, unread))
+        # Describe the first of these: a stuck consumer, a stuck event, the consumer's failure, an event's failure.
+        candidates = [each for each in status.waiting if each.is_stuck]
+        if not candidates and not found.error:
+            candidates = list(status.waiting)
+        if candidates and not found.is_stuck:
+            found = self._at_waiting(status, candidates[0])
+        is_overdue = status.lag_seconds * 1e9 >= WAITING_NANOSECONDS_MAX and selection.stream is None
+        if status.waiting and (status.is_at_bound or is_overdue):
+            found = replace(found, is_stuck=True)
+        return self._with_advice(replace(found, lag_seconds=status.lag_seconds))
+
+    def _age(self, event: Committed | None) -> float:
+        return 0.0 if event is None else max(self.now - stored_at(event), 0) / 1e9
+
+    def _at(self, status: CursorStatus, event: Committed | None) -> CursorStatus:
+        if event is None:
+            return replace(status, lag_seconds=0.0, stream=None, op_id=None, position=None)
+        age = self._age(event)
+        return replace(status, lag_seconds=age, stream=event.stream, op_id=event.op_id, position=event.position)
+
+    def _read_event(self, position: int) -> Committed | None:
+        return next(answers.readable_envelopes(self.store, self.row.stream, [position]), None)
+
+    def _due_event(self, status: CursorStatus, first: Committed | None, unread: Committed | None) -> Committed | None:
+        """Return the event that a consumer with deferred events should have started first, if there is one."""
+        if self.row.failure is not None or not status.blocked_groups:
+            return first
+        if status.is_running and (status.is_at_bound or self.waiting.saved.first_unordered):  # It may read no more.
+            unread = None
+        due_times = {position: each.retry_at for position, each in self.waiting.first_failures.items() if each.retry_at}
+        position = min(due_times, key=due_times.__getitem__, default=0)
+        is_retry_first = due_times.get(position, math.inf) < (stored_at(unread) if unread else self.now)
+        return self._read_event(position) if is_retry_first else unread
+
+    def _own_cause(self, status: CursorStatus, event: Committed | None) -> CursorStatus:
+        """Add what stops the whole consumer at its next `event`: a crash, the failure in its own row, or a stall."""
+        store, row, now = self.store, self.row, self.now
+        failure = row.failure
+        if failure and failure.position:
+            event = self._read_event(failure.position)
+        crash = first_crash(store, status.name, row, self.effects)
+        if crash and not stops_before(failure, event, crash) and (crashing := self._read_event(crash.event_position)):
+            event = crashing  # The cursor can be behind.
+            failure = records.ConsumerFailure(crash.attempts, is_stuck=True, key=crash.key, reason=crashes.CRASHING)
+        if status.reason is None or event is not None:
+            status = self._at(replace(status, reason=None), event)
+        if failure:
+            status = replace(status, retry_at=delays.read_end(store, failure, now))
+        if event is not None and failure and row.kind == cursors.RECOVER_KIND:
+            failure = replace(failure, is_stuck=is_recovery_stuck(status, failure, self.effects, now))
+        if event is not None and not failure and not status.blocked_groups:
+            failure = infer_failure(status, event, self.effects, now)
+        if failure:
+            status = self._with_doubt(with_failure(store, status, failure), failure)
+        elif failed := self.waiting.first_failures.get(status.position or 0):  # Only its overdue retry is work.
+            status = replace(status, lag_seconds=(now - failed.retry_at) / 1e9)
+        may_be_stalled = not status.is_stuck or status.reason in ("failed", "error", "orphaned")
+        if (event is not None or status.deferred_events) and row.kind and may_be_stalled:
+            status = with_stall(store, status, row, self.effects, now)
+        if has_retried_too_long(status, row, self.effects, now):
+            status = replace(status, is_stuck=True)
+        return with_next_attempt(status, row.active_at, now)
+
+    def _with_doubt(self, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
+        """Set `may_have_happened` if passing the event of a status needs force."""
+        if status.position is None:
+            return status
+        row = replace(self.row, failure=failure)
+        if row.read_through is not None:  # A skip passes only this event.
+            row = replace(row, cursor=status.position - 1)
+        # Of very many failed effects, `effects` has only the first.
+        state = ledger.read_effect(self.store, failure.key) if failure.key and status.blocked_groups else None
+        needs_force = any(cursor_actions.needs_force(status.name, row, status.position, each) for each in self.effects)
+        return replace(status, may_have_happened=needs_force or ledger.is_open(state))
+
+    def _list_waiting(self, status: CursorStatus, selection: Selection) -> tuple[WaitingEvent, ...]:
+        """Describe the first failed events that are selected, and those that must not be left out."""
+        waiting, saved = self.waiting, self.waiting.saved
+        rows = dict(islice(waiting.failures(), None if selection.stream else selection.limit))
+        stuck = (position for position, each in waiting.first_failures.items() if each.failure.is_stuck)
+        for position in (next(stuck, 0), saved.first_stuck, saved.first_unordered, self._first_unanswered(status.name)):
+            if failed := waiting.failure(position):
+                rows[position] = failed
+        positions = set(rows)
+        if saved.first_postponed and waiting.is_waiting(saved.first_postponed):
+            positions.add(saved.first_postponed)
+        events = answers.readable_envelopes(self.store, selection.stream or self.row.stream, sorted(positions))
+        return tuple(self._describe(status, event, rows.get(event.position)) for event in events)
+
+    def _first_unanswered(self, name: str) -> int:
+        """Return the first failed event that is stuck at its first failure, because it needs an answer, or 0."""
+        own = (each for each in self.effects if each.consumer == name)
+        unanswered = (each for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each))
+        return next(filter(self.waiting.failure, sorted(each.event_position for each in unanswered)), 0)
+
+    def _describe(self, status: CursorStatus, event: Committed, failed: records.FailedRow | None) -> WaitingEvent:
+        """Describe a failed event, or a postponed one, which has no row."""
+        if failed is None:
+            failed = records.FailedRow(records.ConsumerFailure(0, is_stuck=False))
+            cause = replace(status, reason="unordered", error=_POSTPONED_ERROR)
+        else:
+            cause = with_failure(self.store, status, failed.failure)
+        is_resend = event.position in self.waiting.skipped
+        is_overdue = not is_resend and self.now - stored_at(event) >= WAITING_NANOSECONDS_MAX
+        return WaitingEvent(
+            position=event.position,
+            stream=event.stream,
+            op_id=event.op_id,
+            key=cause.key,
+            reason=cause.reason,
+            error=cause.error,
+            attempts=failed.failure.count,
+            retry_at=failed.retry_at or None,
+            behind=failed.behind,
+            is_stuck=cause.is_stuck or is_overdue,
+        )
+
+    def _at_waiting(self, status: CursorStatus, event: WaitingEvent) -> CursorStatus:
+        """Let a status name one of its waiting events."""
+        status = replace(status, stream=event.stream, op_id=event.op_id, position=event.position)
+        if failed := self.waiting.failure(event.position):
+            status = self._with_doubt(with_failure(self.store, status, failed.failure), failed.failure)
+            status = replace(status, retry_at=delays.read_end(self.store, failed.failure, self.now))
+        status = replace(status, key=event.key, reason=event.reason, error=event.error, is_stuck=event.is_stuck)
+        return with_next_attempt(status, event.retry_at or 0, self.now)
+
+    def _with_advice(self, status: CursorStatus) -> CursorStatus:
+        advice = advice_for(status)
+        if grace := describe_grace(status, self.effects, self.now):
+            advice = f"{grace} {advice}"
+        last = self.waiting.skipped.get(status.position or 0)
+        if status.error and last is not None and last.action == "failed":
+            advice = HELD_ADVICE
+        if status.error and status.position == self.waiting.saved.first_unordered:
+            advice = f"{UNORDERED_ADVICE} {advice}"
+        if status.is_at_bound and advice:
+            advice = f"{BOUND_ADVICE} {advice}"
+        return replace(status, advice=advice)
+
+
+def _list_skipped(
+    reader: _store.Reader, row: records.CursorRow, skipped: dict[int, records.ActionRow]
+) -> tuple[CursorAction, ...]:
+    """Return the public form of each skipped event's last action, and mark the retries that wait for a failed one."""
+    listed = {position: cursor_actions.action_of(last) for position, last in skipped.items()}
+    queued = [position for position, last in skipped.items() if last.action == "retry"]
+    failed = FailedRetries(reader, row, skipped if queued else {})
+    for position in queued:
+        listed[position] = replace(listed[position], waits_for=failed.before(position, skipped[position].stream))
+    return tuple(listed.values())
+
+
+def _next_event(reader: _store.Reader, row: records.CursorRow, cursor: int) -> tuple[Committed | None, bool]:
+    """Return the event at which `recover` would continue from a position, and whether the search was complete."""
+    after = restores.surviving_cursor(reader, cursor, reader.head())
+    # Only a read model's code knows which compacted events it needs. Its process reports those as a failure.
+    is_read_model = row.kind == "read_model"
+    past_compacted = ("",) if is_read_model else ()  # The empty prefix covers all streams.
+    streams.check_cursor(reader, row.stream, after, may_be_compacted=is_read_model)
+    scan = reading.Scan(reader, row.stream, after, past_compacted=past_compacted)
+    event = scan.first(_PAGES_MAX)
+    if event is not None or scan.is_done or row.stream is not None:
+        return event, event is not None or scan.is_done
+    tails = list(islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), _STREAMS_MAX + 1))
+    if len(tails) > _STREAMS_MAX:
+        return None, False
+    epochs = streams.read_epochs(reader, {tail.key[1:].decode() for tail in tails if tail.position > after})
+    starts = {name: max(after, epoch.last_dropped) for name, epoch in epochs.items()}
+    events = [reading.Scan(reader, name, start).first() for name, start in starts.items()]
+    return min(filter(None, events), key=attrgetter("position"), default=None), True

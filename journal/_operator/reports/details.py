@@ -1,0 +1,259 @@
+"""The details of effects, and the effects that need an operator."""
+
+from __future__ import annotations
+
+import contextlib
+from functools import cache, partial
+from itertools import islice
+from typing import Any
+
+from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._codec.payloads import decode_json
+from journal._codec.text import format_key
+from journal._commands import read_event_rows
+from journal._consumers.progress import deferred
+from journal._consumers.progress.ownership import live_owner
+from journal._consumers.repairs.answers import is_event_wanted
+from journal._consumers.repairs.cursor_actions import Indexes, holds_event, read_index
+from journal._core.validation import check_bool, check_limit
+from journal._effects.duplicates import read_duplicates
+from journal._effects.ledger import (
+    NOT_STARTED,
+    idempotency_key,
+    is_failed_compensation,
+    is_found,
+    is_found_after_refusal,
+    is_in_grace,
+    is_logged_success,
+    is_open,
+    is_permanent,
+    is_unconfirmed_refusal,
+    may_have_happened,
+    read_state,
+    record_of,
+)
+from journal._effects.reading import read_current_events
+from journal._format.records import (
+    ACCEPTED,
+    COMMAND_KEY_PART,
+    ERASED,
+    FAILED,
+    IDEMPOTENT,
+    INTENT,
+    UNCERTAIN,
+    VIA_RESOLVE,
+    OperationRecord,
+    RestoredRow,
+    StoredEffectEvent,
+)
+from journal._log.cursors import read_row
+from journal._operator.reports import refusals
+from journal._operator.reports.browsing import events_with_id
+from journal._operator.reports.causes import cause_of, effect_group
+from journal._operator.reports.cursors import cursor_statuses
+from journal._operator.reports.key_names import names_in
+from journal._operator.reports.log_entries import log_entry
+from journal._operator.reports.stalls import STALLS
+from journal._operator.reports.waiting import unsettled_effects
+from journal._retention.dependents import has_row_in
+from journal._retention.history import event_position_in_key, linked_outcomes, read_outcomes
+from journal._store import OPEN, UNRESOLVED, Reader, Row, Store, checked
+from journal.errors import CorruptRecordError
+from journal.values import LogEntry
+from journal.values.admin import CursorStatus, Duplicate, EffectDetail
+
+
+def attention(
+    store: Store,
+    now: int,
+    indexes: Indexes,
+    *,
+    prefix: Any = None,
+    group: str | None = None,
+    failed: bool = False,
+    after: Any = None,
+    limit: Any,
+    failed_max: int | None = None,
+) -> list[EffectDetail]:
+    """Return the effects that need an operator. See `Admin.attention`, and `unsettled_effects` for `failed_max`."""
+    limit = check_limit(limit)
+    start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
+    check_bool(failed, "failed")
+    if failed:
+        states = list(refusals.repeatable(store, indexes))
+    else:
+        states = needing_attention(store, now, indexes, unsettled_effects(store, failed_max))
+    states.sort(key=lambda state: state.record.key)
+    found = (
+        effect_detail(store, row, indexes)
+        for row in states
+        if row.record.key > last and has_prefix(row.record.key, start)
+    )
+    return list(islice((effect for effect in found if group in (None, effect.group)), limit))
+
+
+def needing_attention(
+    store: Store, now: int, indexes: Indexes, unsettled: list[Row[StoredEffectEvent]]
+) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that an operator has to resolve, given the `unsettled` ones."""
+    find_live = cache(partial(live_owner, store))
+    found, left = [], []
+    for state in unsettled:
+        entry = state.record
+        if entry.phase is UNCERTAIN:
+            found.append(state)
+        elif is_failed_compensation(entry):
+            with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
+                if is_event_wanted(store, entry, indexes):
+                    found.append(state)
+        elif has_row_in(state, OPEN, UNRESOLVED) and is_open(state):
+            is_running = entry.phase is INTENT and find_live(entry.owner) is not None
+            if not is_running:
+                left.append(state)
+    cursors = cursor_statuses(store, now, indexes, unsettled) if left else []
+    is_stuck = _held_effects(store, [state.record for state in left], cursors, indexes)
+    return found + [each for each in left if not _will_settle(each.record, is_stuck.get(each.record.key), now)]
+
+
+def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[Row[StoredEffectEvent]]) -> bool:
+    """Return whether a logged success holds up an event that no confirmation with `pass_logged` has covered."""
+    if restore is None or not restore.confirmed_at:
+        return False
+    logged = [state for state in uncertain if is_logged_success(state.record)]
+    uncovered = [state for state in logged if state.record.event_position > restore.passes_logged_through]
+    return any(holds_event(store, state.record) for state in uncovered)
+
+
+def _will_settle(entry: StoredEffectEvent, is_stuck: bool | None, now: int) -> bool:
+    """Return whether an effect may still settle without an operator. `is_stuck` is its entry in `_held_effects`."""
+    is_awaited = is_stuck is False
+    if is_unconfirmed_refusal(entry):  # A lookup usually makes it final.
+        return is_awaited or is_in_grace(entry, now)
+    if is_in_grace(entry, now):  # A lookup follows.
+        return is_awaited
+    is_repeatable = entry.phase is FAILED and entry.guarantee is IDEMPOTENT and entry.reason != NOT_STARTED
+    return is_repeatable and is_stuck is not None
+
+
+def _held_effects(
+    store: Store, entries: list[StoredEffectEvent], cursors: list[CursorStatus], indexes: Indexes
+) -> dict[bytes, bool]:
+    """Return the keys of the effects to which a consumer will return, each with whether it is stuck there."""
+    is_stuck: dict[bytes, bool] = {}
+    for cursor in cursors:
+        own = [each for each in entries if each.consumer == cursor.name]
+        with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
+            is_stuck |= _held_by(store, own, cursor, indexes) if own else {}
+        if cursor.key is not None:  # Another caller may have attempted it.
+            is_stuck.setdefault(encode_key(cursor.key), cursor.is_stuck)
+    return is_stuck
+
+
+def _held_by(store: Store, own: list[StoredEffectEvent], cursor: CursorStatus, indexes: Indexes) -> dict[bytes, bool]:
+    row = read_row(store, cursor.name)
+    if row is None:
+        return {}
+    index = read_index(store, cursor.name, indexes)
+    positions = {each.event_position for each in own}
+    held = deferred.unpassed(store, cursor.name, row, positions - index.passed) | (positions & index.queued)
+    is_stuck = {}
+    for entry in (each for each in own if each.event_position in held):
+        is_stuck[entry.key] = cursor.is_stuck
+        # Another stream's failure changes nothing for this one. The answer only matters for an open effect.
+        if cursor.blocked_groups and cursor.reason not in STALLS and entry.phase is not FAILED:
+            failed = deferred.read_failure(store, cursor.name, row, entry.event_position)
+            is_stuck[entry.key] = failed is not None and failed.failure.is_stuck
+    return is_stuck
+
+
+def effect(store: Store, key: Any, indexes: Indexes) -> EffectDetail | None:
+    """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
+    state = read_state(store, encode_key(key))
+    return effect_detail(store, state, indexes) if state and record_of(state) else None
+
+
+def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> EffectDetail:
+    """Return the details of the effect whose last record is `state`."""
+    record: Any = record_of(state)
+    position = state.record.event_position
+    operation: Any = _read_operation(store, position or event_position_in_key(store, state.record.key))
+    data = operation and decode_json(operation.record.payload or b"null")
+    worker = _worker_of(store, state.record)
+    cause = cause_of(store, state, is_running=worker is not None)
+    return EffectDetail(
+        record=record,
+        call=format_key(record.key),
+        may_have_happened=may_have_happened(state.record),
+        was_resent=_was_resent(store, state),
+        stream=operation and operation.record.stream,
+        op_id=operation and operation.record.op_id,
+        data=data,
+        worker=worker,
+        cause=cause,
+        group=_group_id(state.record, cause),
+        idempotency_key=idempotency_key(store.journal_id, state.record.key),
+        holds_event=holds_event(store, state.record, indexes),
+        is_found=is_found(state.record),
+        is_found_after_refusal=is_found_after_refusal(state.record),
+    )
+
+
+def _group_id(entry: StoredEffectEvent, cause: str | None) -> str:
+    """Return the ID of an effect's group."""
+    if entry.consumer and is_permanent(entry):
+        # An event's ID may look like a status code, which must still set its group apart.
+        words = {part for part in decode_key(entry.key) if isinstance(part, str) and not part.isdigit()}
+        return effect_group(entry.consumer, cause or "", words)
+    name = None
+    if not is_permanent(entry) and entry.reason != "result-lost":
+        # All interrupted attempts have the same cause, but one answer must not cover both a mail and a payment.
+        # The successes in the old logs need no check at any provider, so they stay together.
+        name = f"{entry.consumer} {names_in(decode_key(entry.key))[-1]}"
+    return effect_group(name, cause or "", set())
+
+
+def _was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
+    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
+        return False
+    events = (row.record for row in read_current_events(reader, state.record.key, read_state))
+    return any(event.via is VIA_RESOLVE and event.phase is FAILED for event in events)
+
+
+def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
+    """Return the event at a position, unless that is 0 or the event was deleted."""
+    rows = reader.read_log(position - 1, 1) if position else []
+    return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
+
+
+def _worker_of(store: Store, entry: StoredEffectEvent) -> str | None:
+    owner = store.owner_status(entry.owner) if entry.phase is INTENT else None
+    if owner is None:
+        return None
+    return f"{owner.host or 'localhost'}:{owner.pid}"
+
+
+def duplicates(store: Store) -> list[Duplicate]:
+    """Return the known duplicates, oldest first. See `Admin.duplicates`."""
+    pairs = sorted(read_duplicates(store), key=lambda pair: pair[0].position)
+    return [
+        Duplicate(
+            effect=effect_detail(store, state),
+            attempt=late.record.attempts,
+            at=late.record.at,
+            result=decode_json(late.record.proof or b"null"),
+            position=late.position,
+        )
+        for late, state in pairs
+    ]
+
+
+def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
+    """Return the log entries that concern an event ID. See `Admin.timeline`."""
+    rows: list[Row] = read_outcomes(reader, "step", encode_key((COMMAND_KEY_PART, op_id)))
+    if rows and rows[0].record.value != ERASED:
+        rows += read_event_rows(reader, rows[0])
+    for stream, position in events_with_id(reader, op_id):
+        rows += checked(reader.read_log(position - 1, 1))
+        for kind, key in linked_outcomes(reader, stream).get(position, ()):
+            rows += read_outcomes(reader, kind, key)
+    return [log_entry(row) for _, row in sorted({row.position: row for row in rows}.items())]

@@ -1,0 +1,168 @@
+"""The state of a whole journal."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from functools import cache, partial
+from typing import Any, Final
+
+from journal._consumers.progress.ownership import live_owner
+from journal._consumers.repairs.cursor_actions import Indexes, needs_operator
+from journal._effects.duplicates import read_duplicates
+from journal._format.records import (
+    INTENT,
+    RestoredRow,
+    StoredEffectEvent,
+)
+from journal._log.outbox_entries import entry_of
+from journal._operator.reports import missing_effects
+from journal._operator.reports.cursor_failures import WAITING_NANOSECONDS_MAX
+from journal._operator.reports.cursors import cursor_statuses
+from journal._operator.reports.details import can_pass_logged, effect_detail, needing_attention
+from journal._operator.reports.refusals import refused_in_a_row
+from journal._operator.reports.stalls import is_hung
+from journal._operator.reports.timers import has_alarm
+from journal._operator.reports.waiting import failures_max, unsettled_effects
+from journal._store import (
+    HELD,
+    LOGGED_EFFECTS,
+    OPEN,
+    OUTBOX,
+    REFUSED,
+    Row,
+    Store,
+    prefix_end,
+    scan_valid,
+)
+from journal._timers.reports import summarize
+from journal.values.admin import CursorStatus, Pause, RunningCall, Status, UnconfirmedRestore
+
+_UNCHECKED_SECONDS: Final = 300
+"""The age at which a held outbox entry needs an operator. A restart of the service takes less."""
+
+
+def status(store: Any, now: int, indexes: Indexes) -> Status:
+    """Return the cursors, the timers and the counts that need an operator. See `Admin.status`."""
+    head = store.head()
+    restore = store.latest_restore()
+    # Count the missing effects before the uncertain ones. Otherwise a consumer could make a missing effect uncertain
+    # between the two reads, and we would report neither.
+    lost = store.count(LOGGED_EFFECTS) if restore else 0
+    missing = sum(1 for _ in missing_effects.read_missing(store)) if lost else 0
+    unsettled = unsettled_effects(store, failures_max(store))
+    uncertain = needing_attention(store, now, indexes, unsettled)
+    unchecked, unchecked_seconds = _unchecked_entries(store, now)
+    duplicates = sum(1 for _ in read_duplicates(store))
+    refused = store.count(REFUSED)
+    is_full = store.is_full()
+    mirror_problem = store.mirror_problem()
+    unconfirmed = _unconfirmed_restore(restore)
+    cursors = cursor_statuses(store, now, indexes, unsettled)
+    refused_effects = refused_in_a_row(store, cursors)
+    pauses = list(_consumer_pauses(cursors, indexes))
+    long_ago = now - WAITING_NANOSECONDS_MAX
+    long_skipped = [cursor.name for cursor in cursors if any(last.at <= long_ago for last in cursor.skipped)]
+    running = _running_effects(store)
+    hung = _hung_effects(running, cursors, now)
+    timers = summarize(store, now)
+    # A consumer that has finished since the count above would otherwise look as if it had left those effects behind.
+    was_any_redone = missing > 0 and store.count(LOGGED_EFFECTS) < lost
+    is_catching_up = was_any_redone or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
+    problems = (
+        missing > 0 and not is_catching_up,
+        has_alarm(timers),
+        len(refused_effects) > 0,
+        len(long_skipped) > 0,
+        len(hung) > 0,
+        len(uncertain) > 0,
+        duplicates > 0,
+        refused > 0,
+        unchecked > 0 and unchecked_seconds >= _UNCHECKED_SECONDS,
+        unconfirmed is not None,
+        is_full,
+        mirror_problem is not None,
+        any(cursor.is_stuck for cursor in cursors),
+        any(needs_operator(last) for cursor in cursors for last in cursor.skipped),
+    )
+    return Status(
+        at=now,
+        head=head,
+        needs_operator=any(problems),
+        uncertain=len(uncertain),
+        outbox=store.count(OUTBOX) + unchecked,
+        unchecked=unchecked,
+        outbox_seconds=unchecked_seconds,
+        refused=refused,
+        restore_unconfirmed=unconfirmed is not None,
+        restore=unconfirmed,
+        look_up_until=restore.look_up_until if restore and now < restore.look_up_until else None,
+        lost_effects=lost,
+        missing_effects=missing,
+        is_catching_up=is_catching_up,
+        can_pass_logged=can_pass_logged(store, restore, uncertain),
+        is_full=is_full,
+        mirror_problem=mirror_problem,
+        duplicates=duplicates,
+        oldest_call=_describe_running(store, running[0], indexes) if running else None,
+        hung_effects=[_describe_running(store, row, indexes) for row in hung],
+        pauses=pauses,
+        cursors=cursors,
+        refused_in_a_row=refused_effects,
+        long_skipped=long_skipped,
+        timers=timers,
+    )
+
+
+def is_troubled(cursor: CursorStatus, refused: Container[str]) -> bool:
+    """Return whether a consumer is held up, has skipped events, or is among those with `refused` calls."""
+    return bool(cursor.reason or cursor.skipped or cursor.name in refused)
+
+
+def troubled_first(cursors: list[CursorStatus], refused: Container[str]) -> list[CursorStatus]:
+    """Sort consumers for a list that may be cut: the stuck ones, the other troubled ones, and then by lag."""
+    return sorted(cursors, key=lambda each: (not each.is_stuck, not is_troubled(each, refused), -each.lag_seconds))
+
+
+def _unchecked_entries(store: Any, now: int) -> tuple[int, float]:
+    """Return how many outbox entries wait for `validate` or `authorize`, and the age of the first in seconds."""
+    row = next(scan_valid(store, HELD, REFUSED, 1), None)
+    if row is None:
+        return 0, 0.0
+    first = entry_of(row)
+    count = store.count(HELD)
+    if first.reason:  # A malformed entry may have no time.
+        return count, 0.0
+    return count, max(0.0, (now - first.at) / 1e9)
+
+
+def _unconfirmed_restore(restore: RestoredRow | None) -> UnconfirmedRestore | None:
+    if restore is None or restore.confirmed_at:
+        return None
+    return UnconfirmedRestore(restore.restore_id, restore.at)
+
+
+def _consumer_pauses(cursors: list[CursorStatus], indexes: Indexes) -> Iterator[Pause]:
+    """Yield the pauses of some cursors. They are not records of the log, so their times identify them."""
+    for cursor in cursors:
+        if cursor.is_paused and (each := indexes[cursor.name].pause):
+            yield Pause("consumer", cursor.name, each.at, each.actor, each.reason, position=each.at)
+
+
+def _running_effects(store: Store) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that a live process is running, oldest first."""
+    find_live = cache(partial(live_owner, store))
+    intents = (row for row in scan_valid(store, OPEN, prefix_end(OPEN)) if row.record.phase is INTENT)
+    return sorted((row for row in intents if find_live(row.record.owner)), key=lambda row: row.record.at)
+
+
+def _hung_effects(
+    running: list[Row[StoredEffectEvent]], cursors: list[CursorStatus], now: int
+) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that have run for too long, unless their consumer is already reported as stuck."""
+    stuck = {cursor.name for cursor in cursors if cursor.is_stuck}
+    return [row for row in running if is_hung(row.record, now) and row.record.consumer not in stuck]
+
+
+def _describe_running(store: Store, row: Row[StoredEffectEvent], indexes: Indexes) -> RunningCall:
+    effect = effect_detail(store, row, indexes)
+    return RunningCall(effect.record.key, row.record.at, effect.worker)

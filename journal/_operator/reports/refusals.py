@@ -1,0 +1,179 @@
+"""Permanent failures, runs of them, and what a consumer does once an operator has resolved its effect."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from operator import attrgetter
+from typing import Final, Literal
+
+import msgspec
+
+from journal import _store
+from journal._codec.keys import decode_key, encode_key
+from journal._consumers.progress import deferred
+from journal._consumers.repairs import answers, cursor_actions
+from journal._effects import ledger
+from journal._format.records import ACCEPTED, FAILED, VIA_RESOLVE, ActionRow, PrunedRecord, StoredEffectEvent
+from journal._log.streams import read_stream
+from journal._operator.reports.key_names import names_in
+from journal.errors import CorruptRecordError, Key
+from journal.values import EffectEvent
+from journal.values.admin import CursorStatus
+
+REPLAY_WARNING: Final = (
+    "A retry sends the same idempotency key, so a provider that stores refusals repeats them until the key expires."
+)
+_RUN_MIN: Final = 10
+"""If one card in five is declined, so many refusals in a row have a chance of 1 in 10 million."""
+_RECENT_RECORDS: Final = (1_024, 128, 32)
+"""How much of the log's end each status searches. The first count whose records fit in `PAGE_BYTES_MAX` applies."""
+
+
+class ConsumedEvent(msgspec.Struct, frozen=True):
+    """The event for which a consumer has attempted an effect.
+
+    Attributes:
+        state: "unread" if the consumer will read it, "queued" if it will retry it, "skipped" if that needs
+            `journal retry`, "passed" if it counts as finished, "dismissed" if it was given up, or "gone" if the
+            consumer can no longer read it.
+        later_events: The number of events that were appended to its stream after it.
+    """
+
+    consumer: str
+    position: int
+    state: Literal["unread", "queued", "skipped", "dismissed", "passed", "gone"]
+    later_events: int = 0
+
+
+def by_consumer(
+    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None
+) -> dict[str, list[EffectEvent]]:
+    """Return each consumer's permanent failures, newest first. They can be many, so `Admin.status` leaves them out."""
+    found = defaultdict(list)
+    states = (state for state, _ in _read(reader, indexes, failed_max))
+    for state in sorted(states, key=attrgetter("position"), reverse=True):
+        found[state.record.consumer].append(ledger.event_of(state))
+    return dict(found)
+
+
+def count_by_consumer(reader: _store.Reader, indexes: cursor_actions.Indexes) -> Counter[str]:
+    """Count each consumer's permanent failures, except those whose event was dismissed or deleted."""
+    return Counter(state.record.consumer for state, _ in _read(reader, indexes, None))
+
+
+def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes) -> list[ledger.State]:
+    """Return the refusals that one answer may cover: they have not happened, and their events were not set aside."""
+    unanswered = (state for state, last in _read(reader, indexes, None) if last is None or last.action == "failed")
+    return [state for state in unanswered if not state.record.may_have_happened]
+
+
+def _read(
+    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None
+) -> Iterator[tuple[ledger.State, ActionRow | None]]:
+    """Yield each refusal whose event can be read and was not dismissed, with the last action if it is skipped.
+
+    Search only the first `failed_max` failed effects.
+    """
+    refused = defaultdict(list)
+    for state in islice(ledger.scan_phases(reader, FAILED), failed_max):
+        if state.problem is None and state.record.consumer and ledger.is_unhandled(state.record):
+            refused[state.record.consumer].append(state)
+    for name, states in refused.items():
+        with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
+            row = answers.cursor_of(reader, states[0].record)
+            if row is None:
+                continue
+            positions = {state.record.event_position for state in states}
+            index = cursor_actions.read_index(reader, name, indexes)
+            passed = cursor_actions.read_lasts(reader, name, positions, index)
+            positions -= {position for position, last in passed.items() if last.action == "dismiss"}
+            readable = {position for position, _ in answers.readable_events(reader, row.stream, positions)}
+            for state in states:
+                if state.record.event_position in readable:
+                    yield state, passed.get(state.record.event_position)
+
+
+def consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+    """Return an effect's event, or `None` if the effect has no consumer with an intact cursor."""
+    with contextlib.suppress(CorruptRecordError):  # `journal status` reports it.
+        return _consumed_event(reader, key, indexes)
+    return None
+
+
+def _consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+    state = ledger.read_effect(reader, encode_key(key))
+    if state is None:
+        return None
+    row = answers.cursor_of(reader, state.record)
+    if row is None:
+        return None
+    name, position = state.record.consumer, state.record.event_position
+    event = answers.readable_event(reader, row, position)
+    if event is None:
+        return ConsumedEvent(name, position, "gone")
+    later_events = read_stream(reader, event.stream)[1] - event.sequence
+    if last := cursor_actions.read_last(reader, name, position, indexes):
+        if last.action == "dismiss":
+            return ConsumedEvent(name, position, "dismissed", later_events)
+        return ConsumedEvent(name, position, "queued" if last.action == "retry" else "skipped", later_events)
+    has_passed = deferred.has_passed(reader, name, row, position)
+    return ConsumedEvent(name, position, "passed" if has_passed else "unread", later_events)
+
+
+def event_position(reader: _store.Reader, key: Key) -> int:
+    """Return the position of the event for which a consumer has attempted an effect, or 0."""
+    state = ledger.read_effect(reader, encode_key(key))
+    return state.record.event_position if state is not None and state.record.consumer else 0
+
+
+def refused_in_a_row(reader: _store.Reader, cursors: list[CursorStatus]) -> list[str]:
+    """Return `Status.refused_in_a_row`. All consumers count together, so one tenant's dead endpoint is left out."""
+    runs = _refusal_times(_read_recent(reader))
+    starts = {name: times[-_RUN_MIN] for name, times in runs.items() if len(times) >= _RUN_MIN}
+    names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=start)]
+    # "orders" adds nothing to "orders charge".
+    return sorted(name for name in names if not any(other.startswith(f"{name} ") for other in names))
+
+
+def _read_recent(reader: _store.Reader) -> list[_store.Row]:
+    """Return the last records of the log, or none if the whole journal has too few failures for a run."""
+    prefix = ledger.phase_prefix(FAILED)
+    with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
+        (failed,) = reader.locate([(prefix, _store.prefix_end(prefix))], _RUN_MIN)
+        if len(failed) < _RUN_MIN:
+            return []
+        log = range(1, reader.head() + 1)
+        for positions in (list(log[-count:]) for count in _RECENT_RECORDS):
+            rows = reader.read_records(positions)
+            if len(rows) == len(positions):  # Otherwise the newest records are missing, and may have a success.
+                return rows
+    return []
+
+
+def _refusal_times(rows: list[_store.Row]) -> dict[str, list[int]]:
+    """Return the times of the refusals under each name since its last success or answer."""
+    runs: dict[str, list[int]] = defaultdict(list)
+    last_successful_event: Counter[str] = Counter()
+    for entry in (row.record for row in rows):
+        if isinstance(entry, PrunedRecord):  # It may have been a success.
+            runs.clear()
+        elif isinstance(entry, StoredEffectEvent) and entry.via is not None:
+            for name in names_in(decode_key(entry.key)):
+                # A dead tenant's old events expire together, although other tenants' later events have succeeded.
+                is_overtaken = entry.consumer and entry.event_position < last_successful_event[name]
+                if ledger.is_permanent(entry) and not is_overtaken:
+                    runs[name].append(entry.at)
+                elif entry.phase is ACCEPTED:
+                    runs[name].clear()
+                    last_successful_event[name] = max(last_successful_event[name], entry.event_position)
+                elif entry.via is VIA_RESOLVE:
+                    runs[name].clear()
+    return runs
+
+
+def _was_dismissed(name: str, cursors: list[CursorStatus], *, since: int) -> bool:
+    recent = (each for cursor in cursors for each in takewhile(lambda last: last.at >= since, reversed(cursor.actions)))
+    return any(each.action == "dismiss" and each.key and name in names_in(each.key) for each in recent)

@@ -1,0 +1,125 @@
+"""Consumers that have stopped without saving a failure, because they hang, crash or do not run."""
+
+from __future__ import annotations
+
+from itertools import chain
+from operator import attrgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.keys import decode_key
+from journal._consumers.events import crashes
+from journal._consumers.repairs import cursor_actions
+from journal._format import records
+from journal._log import cursors, reading
+from journal._operator.reports.cursor_failures import (
+    STUCK_SECONDS,
+)
+from journal.values import Committed
+from journal.values.admin import CursorStatus
+
+_SILENT_NANOSECONDS: Final = 3_600 * 10**9
+"""How long a consumer may have work and show no activity. An alert on the lag can be stricter."""
+_OVERDUE_NANOSECONDS: Final = 60 * 10**9
+"""How long a call may outlast its `run_timeout`, which leaves time to record its outcome."""
+_CRASHES_MAX: Final = 5
+"""Fewer deaths in a row may be a deployment."""
+STALLS: Final = {
+    "hung": "A call of the consumer has not returned.",
+    "unattended": "No process runs the consumer.",
+    "crashing": "The consumer's processes keep dying before they save any progress.",
+}
+
+
+def first_crash(
+    reader: _store.Reader, name: str, row: records.CursorRow, effects: list[records.StoredEffectEvent]
+) -> records.StoredEffectEvent | None:
+    """Return the first effect of an unread event that keeps ending the processes of a consumer."""
+    ahead = [each for each in effects if each.consumer == name and each.event_position > row.cursor]
+    found = [each for each in ahead if crashes.is_crashing(reader, each) and cursor_actions.holds_event(reader, each)]
+    return min(found, key=attrgetter("event_position"), default=None)
+
+
+def stops_before(
+    failure: records.ConsumerFailure | None, event: Committed | None, crash: records.StoredEffectEvent
+) -> bool:
+    """Return whether the failure at a consumer's next event keeps it from repeating a crashing effect."""
+    if failure is None or event is None:
+        return False
+    return event.position < crash.event_position or failure.reason in ("conflict", "orphaned")
+
+
+def with_stall(
+    reader: _store.Store,
+    status: CursorStatus,
+    row: records.CursorRow,
+    effects: list[records.StoredEffectEvent],
+    now: int,
+) -> CursorStatus:
+    """Mark a consumer that has an unread event as stuck, if it has stopped without an exception."""
+    has_died = bool(row.owner) and not status.is_running
+    keeps_dying = row.crashes + has_died >= _CRASHES_MAX and status.lag_seconds >= STUCK_SECONDS
+    is_delayed = status.retry_at is not None and now < status.retry_at  # No owner can save any progress yet.
+    if keeps_dying and not is_delayed:
+        return _stalled(status, "crashing")
+
+    own = [each for each in effects if each.consumer == status.name]
+    calls = _running_calls(reader, status, row, own)
+    for call in sorted(calls, key=attrgetter("event_position")):
+        if is_hung(call, now):
+            # The saved cursor can be behind.
+            if event := reading.Scan(reader, row.stream, call.event_position - 1).first(1):
+                status = replace(status, stream=event.stream, op_id=event.op_id, position=event.position)
+            if status.pid is None and (caller := reader.owner_status(call.owner)):
+                status = replace(status, pid=caller.pid, host=caller.host)
+            return replace(_stalled(status, "hung"), key=decode_key(call.key))
+
+    if calls:  # Each of them still has time.
+        return status
+    if row.kind == cursors.RECOVER_KIND:  # Its program may run only once a night.
+        return status
+    if status.retry_at is not None:  # A new owner has replaced `active_at`, but waits for the same delay.
+        row = replace(row, active_at=max(row.active_at, status.retry_at))
+    is_event_recent = status.lag_seconds * 1e9 < _SILENT_NANOSECONDS
+    if is_event_recent or _was_active(reader, status.name, row, own, since=now - _SILENT_NANOSECONDS):
+        return status
+    return _stalled(status, "hung" if status.is_running else "unattended")
+
+
+def _running_calls(
+    reader: _store.Store, status: CursorStatus, row: records.CursorRow, own: list[records.StoredEffectEvent]
+) -> list[records.StoredEffectEvent]:
+    """Return those of a consumer's effects that a live process is running."""
+    intents = [each for each in own if each.phase is records.INTENT]
+    if row.kind == cursors.RECOVER_KIND:  # Any process may make its calls.
+        return [each for each in intents if reader.owner_status(each.owner)]
+    if not status.is_running:
+        return []
+    # An intent of an earlier owner was interrupted, so it is not a running call.
+    return [each for each in intents if each.owner == row.owner]
+
+
+def is_hung(call: records.StoredEffectEvent, now: int) -> bool:
+    """Return whether a running effect is a minute past its `run_timeout`, or has run for an hour without one."""
+    if call.not_after:
+        return now >= call.not_after + _OVERDUE_NANOSECONDS
+    return now >= call.at + _SILENT_NANOSECONDS
+
+
+def _was_active(
+    reader: _store.Reader, name: str, row: records.CursorRow, unsettled: list[records.StoredEffectEvent], *, since: int
+) -> bool:
+    """Return whether a consumer's cursor, its unsettled effects or the log's last page show activity after `since`."""
+    if max(row.at, row.active_at) > since:
+        return True
+    # One event can have effects for hours, and the consumer may be between two of them.
+    recent = reader.read_log(max(reader.head() - _store.PAGE_RECORDS, 0), _store.PAGE_RECORDS)
+    entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
+    return any(each.consumer == name and each.at > since for each in chain(unsettled, entries))
+
+
+def _stalled(status: CursorStatus, reason: str) -> CursorStatus:
+    error = f"{STALLS[reason]} Its last error: {status.error}" if status.is_stuck else STALLS[reason]
+    return replace(status, error=error, is_stuck=True, reason=reason, retry_at=None)

@@ -1,0 +1,166 @@
+"""The events that wait in a consumer with several workers. Any number of them may, so a status reads only the first."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from itertools import chain, islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._codec.text import format_count, format_duration
+from journal._consumers.progress import deferred
+from journal._consumers.repairs import answers, cursor_actions
+from journal._effects import ledger
+from journal._format.records import UNCERTAIN, VIA_RESOLVE, ActionRow, CursorRow, FailedRow, WaitingCounts
+from journal._format.tables import DEFERRED_EVENTS
+from journal.errors import CorruptRecordError
+from journal.values.admin import CursorStatus
+
+LISTED_MAX: Final = 20
+"""The failed events that a status describes. Each takes a read."""
+COUNTED_MAX: Final = 250
+"""The rows of one kind that a status reads, which fit into one page."""
+
+
+class WaitingRows:
+    """The rows of one cursor, without those that `recover`, a single worker or an operator has made out of date.
+
+    Attributes:
+        saved: What the consumer knew at its last save.
+        skipped: The last action on each skipped event.
+        first_failures: The first results of `failures`.
+        first_deferred: The positions of the first events that wait, whether or not they have failed.
+    """
+
+    def __init__(
+        self,
+        reader: _store.Reader,
+        name: str,
+        row: CursorRow,
+        index: cursor_actions.ActionIndex,
+        skipped: dict[int, ActionRow],
+    ) -> None:
+        self._reader = reader
+        self._name = name
+        self._row = row
+        self._passed = index.passed
+        self.skipped = skipped
+        self.saved = WaitingCounts()
+        self.first_failures: dict[int, FailedRow] = {}
+        self.first_deferred: list[int] = []
+        if row.read_through is not None and row.waiting is not None:
+            self.saved = row.waiting
+            after = min([row.cursor, *(position - 1 for position in index.queued | index.failed)])
+            self.first_failures = dict(islice(self._read_failures(after), COUNTED_MAX))
+            positions = deferred.read_positions(reader, DEFERRED_EVENTS, name, after)
+            self.first_deferred = list(islice(filter(self.is_waiting, positions), COUNTED_MAX))
+
+    def is_waiting(self, position: int) -> bool:
+        """Return whether an event's rows still count."""
+        if position not in self._passed:
+            return position > self._row.cursor
+        last = self.skipped.get(position)
+        return last is not None and (last.action == "retry" or answers.blocks_retries(self._reader, last))
+
+    def failures(self) -> Iterator[tuple[int, FailedRow]]:
+        """Yield the position and the row of each failed event, in order."""
+        yield from self.first_failures.items()
+        if len(self.first_failures) == COUNTED_MAX:
+            yield from self._read_failures(max(self.first_failures))
+
+    def _read_failures(self, after: int) -> Iterator[tuple[int, FailedRow]]:
+        rows = deferred.read_failures(self._reader, self._name, self._row, after)
+        return ((position, failed) for position, failed in rows if self.is_waiting(position))
+
+    def failure(self, position: int) -> FailedRow | None:
+        """Return the row of an event, if it has failed."""
+        if not self.is_waiting(position):
+            return None
+        return self.first_failures.get(position) or deferred.read_failure(self._reader, self._name, self._row, position)
+
+    def passed_through(self) -> int:
+        """Return a position through which the consumer has passed every event. The saved cursor can be behind it."""
+        if not self.saved.deferred:
+            return self._row.cursor
+        read_through = self._row.last_read
+        unpassed = (position - 1 for position in self.first_deferred if position not in self._passed)
+        # If the first rows are all those of resends, any event after the cursor may be waiting.
+        has_more = len(self.first_deferred) == COUNTED_MAX
+        return min(next(unpassed, self._row.cursor if has_more else read_through), read_through)
+
+    def with_counts(self, status: CursorStatus) -> CursorStatus:
+        """Add the numbers to a status. The saved ones may be out of date, so they only replace a count that is cut."""
+        saved = self.saved
+        blocked = _count(len(self.first_failures), saved.failed)
+        waiting = _count(len(self.first_deferred), saved.deferred)
+        is_current = waiting > 0 and blocked >= saved.failed
+        return replace(
+            status,
+            blocked_groups=blocked,
+            deferred_events=waiting,
+            is_probing=saved.is_probing and is_current and status.is_running,
+            is_at_bound=saved.is_at_bound and is_current,
+        )
+
+
+def _count(counted: int, saved: int) -> int:
+    return counted if counted < COUNTED_MAX else max(counted, saved)
+
+
+class FailedRetries:
+    """Finds the failed retry that holds up a later event. `skipped` has the last action on some skipped events."""
+
+    def __init__(self, reader: _store.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
+        # With several workers, it holds up only its group. Only the consumer's code knows that, so assume the default.
+        self._row = row
+        self._is_per_stream = row.read_through is not None and row.kind == "consume"
+        self._first: dict[str | None, int] = {}
+        for position, last in skipped.items():
+            line = last.stream if self._is_per_stream else None
+            if line not in self._first and row.stream in (None, last.stream) and answers.blocks_retries(reader, last):
+                self._first[line] = position
+
+    def before(self, position: int, stream: str | None, *, is_unread: bool = False) -> int | None:
+        """Return the position of the failed retry for which an event waits, if there is one."""
+        first = self._first.get(stream if self._is_per_stream else None, position)
+        can_wait = self._row.stream in (None, stream) and (self._row.read_through is not None or not is_unread)
+        return first if can_wait and first < position else None
+
+
+def failures_max(reader: _store.Reader) -> int | None:
+    """Return how many failed effects a status may read, or `None` for all.
+
+    No index separates the few that need an operator from those that consumers are retrying.
+    """
+    retried = 0
+    for stored in _store.scan_all(reader, _store.CURSORS):
+        with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
+            row = _store.decode_row(stored, CursorRow)
+            if row.waiting is not None and row.cursor < row.last_read:
+                retried += row.waiting.failed
+    return COUNTED_MAX if retried > COUNTED_MAX else None
+
+
+def unsettled_effects(reader: _store.Reader, failed_max: int | None) -> list[ledger.State]:
+    """Return the open and the uncertain effects, and up to `failed_max` of the failed ones that are not final."""
+    rows = chain(islice(_store.scan_all(reader, _store.UNRESOLVED), failed_max), _store.scan_all(reader, _store.OPEN))
+    states = list(_store.checked(rows))
+    if failed_max is not None:
+        uncertain = _store.checked(ledger.scan_phases(reader, UNCERTAIN))
+        states += [state for state in uncertain if state.record.via is not VIA_RESOLVE]
+    return list({state.record.key: state for state in states}.values())
+
+
+def describe_waiting(status: CursorStatus) -> str:
+    """Return the numbers of a consumer that has blocked groups, as the commands and the pages show them."""
+    unread = "It has read all events."
+    if status.unread_seconds:
+        unread = f"Its first unread event is {format_duration(int(status.unread_seconds * 1e9))} old."
+    probing = ""
+    if status.is_probing and not status.is_at_bound:
+        probing = " Many have failed in a row, so it tries new events one at a time."
+    streams, events = format_count(status.blocked_groups, "stream"), format_count(status.deferred_events, "event")
+    return f"Waiting after a failure: {streams}, and {events} in all. {unread}{probing}"

@@ -1,0 +1,1 @@
+"""Finding out what a restore has lost, and confirming it."""

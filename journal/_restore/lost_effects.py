@@ -1,0 +1,194 @@
+"""Finds the effects that the old logs name at positions that a restore has lost."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
+from itertools import groupby, starmap
+from operator import attrgetter
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from journal import _store
+from journal._audit.log_reader import Line, read_lines
+from journal._effects.after_restore import changes
+from journal._effects.after_restore.rules import DOUBTS, Report, has_open_attempt, logged_outcome, was_declined_in_doubt
+from journal._format.records import HANDLED, GapRecord, LoggedEffectRow, OperationRecord
+from journal._log.metadata import IMPORTED, decode_metadata
+from journal._restore.log_coverage import LostPositions, check_coverage
+from journal._restore.lost_actions import check_actions
+from journal._support.imports import import_late
+from journal._support.redaction import escape
+from journal._support.sizes import TEXT_CHARS_MAX
+
+_USED_CONTENTS: Final = """
+    SELECT DISTINCT digest FROM contents
+    WHERE (:may_lack_intents OR position <= (SELECT max(position) FROM lines WHERE report = 'intended'))
+        AND NOT EXISTS (
+            SELECT 1 FROM lines WHERE key = contents.key AND report = 'overruled' AND position > contents.position
+        )
+    ORDER BY digest
+"""
+"""No effect has used a content that was stored after the last intent, such as a wrong repeat that was then refused.
+
+A request no longer counts either once an operator has cleared its effect, which may then run with another.
+"""
+
+
+class _LostLine(NamedTuple):
+    """An effect's log line at a position that a restore has lost. `not_before` is the time of that restore's backup."""
+
+    key: str
+    position: int
+    not_before: int
+    report: Report
+    failure: str
+    is_handled: bool
+
+
+def read_logged(
+    store: _store.Store,
+    files: list[str | os.PathLike[str]],
+    max_missing: int | None,
+    warn: Callable[..., None],
+    on_progress: Callable[[Path, int], None] | None = None,
+) -> Generator[LoggedEffectRow | str]:
+    """Yield each lost `content_digest`, and then a row for each logged effect. All files are read and checked first."""
+    may_lack_intents = LostPositions(store).has_earlier_logs
+
+    def note_gap(text: str, **fields: int) -> None:
+        nonlocal may_lack_intents
+        may_lack_intents = True
+        warn(text, **fields)
+
+    lines = read_lines(files, store.journal_id, note_gap, on_progress or (lambda *_: None))
+    lines = check_coverage(store, lines, note_gap, max_missing)
+    if max_missing is not None:  # Only the first confirmation has this limit, and only it lets consumers continue.
+        lines = check_actions(store, lines)
+    # The lines of a key can be in any file and order. A temporary database sorts them in bounded memory.
+    with closing(import_late("sqlite3").connect("", check_same_thread=False)) as database:
+        database.execute("CREATE TABLE lines (key, position, not_before, report, failure, is_handled)")
+        database.execute("CREATE TABLE contents (digest, position, key)")
+        for line, not_before in _lost_lines(store, lines):
+            if line.is_about_effect:
+                database.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?)", _lost_line(line, not_before))
+            if changes.DIGEST.fullmatch(digest := str(line.fields.get("content_digest"))):
+                content = [digest, line.position, str(line.fields.get("key"))]
+                database.execute("INSERT INTO contents VALUES (?, ?, ?)", content)
+        database.execute("CREATE INDEX by_key ON lines (key, position)")
+        used = database.execute(_USED_CONTENTS, {"may_lack_intents": may_lack_intents})
+        yield from (digest for (digest,) in used)
+        # An acknowledgement has the position of the last record before it.
+        rows = database.execute("SELECT DISTINCT * FROM lines ORDER BY key, position, report = 'acknowledged-lost'")
+        for _, history in groupby(starmap(_LostLine, rows), attrgetter("key")):
+            if row := _summarize(list(history)):
+                yield row
+
+
+def _lost_lines(store: _store.Store, lines: Iterable[Line]) -> Iterator[tuple[Line, int]]:
+    """Yield the lines of the lost records and acknowledgements, each with the time of the backup that lacks it."""
+    gaps = [
+        (row.record, _backup_time(store, row.record)) for row in _store.checked(_store.scan_all(store, _store.GAPS))
+    ]
+    for line in lines:
+        for gap, at in gaps:
+            is_lost_record = bool(line.event) and gap.first <= line.position < gap.last
+            is_lost_acknowledgement = line.is_acknowledgement and gap.backup_head <= line.position < gap.last
+            if is_lost_record or is_lost_acknowledgement:
+                yield line, at
+
+
+def _backup_time(store: _store.Store, gap: GapRecord) -> int:
+    """Return when the backup's last record was stored, or 0 if that is unknown."""
+    if not gap.backup_head:
+        return 0
+    record = store.read_records([gap.backup_head])[0].record
+    if not isinstance(record, OperationRecord):
+        return getattr(record, "at", 0)
+    if not record.payload:  # Erasure and compaction also remove the mark of an import.
+        return 0
+    return int(decode_metadata(record.metadata).get(IMPORTED, record.at))  # An imported `at` can be any time.
+
+
+def _lost_line(line: Line, not_before: int) -> _LostLine:
+    report = report_of(line)
+    failure = ""
+    if report in ("declined", "unconfirmed", "found-after-refusal"):
+        failure = _text(line, "error") or "The old logs show that it failed permanently"
+    return _LostLine(
+        key=line.fields["key"],
+        position=line.position,
+        not_before=not_before,
+        report=report,
+        failure=failure,
+        is_handled=report == "declined" and line.fields.get("reason") == HANDLED,
+    )
+
+
+def _text(line: Line, name: str) -> str:
+    """Return an optional field as text that is safe to store."""
+    return escape(str(line.fields.get(name) or ""))[:TEXT_CHARS_MAX]
+
+
+def report_of(line: Line) -> Report:
+    """Return what a line says about its effect."""
+    if line.is_acknowledgement:
+        return "acknowledged-lost"
+    via = str(line.fields.get("via"))
+    reason = str(line.fields.get("reason"))
+    match line.event, via, reason:
+        case ("effect_intended", _, _):
+            return "intended"
+        case ("effect_accepted", _, _) | ("effect_reported_late", _, "accepted"):
+            return "accepted"
+        case ("effect_cleared", _, _) | ("effect_failed", "resolve", _):  # An operator's reason can be any text.
+            return "overruled"
+        case ("effect_failed", _, "permanent" | "handled" | "compensation-failed"):
+            return "declined"
+        case ("effect_unresolved", _, "refusal-unconfirmed"):
+            return "unconfirmed"
+        case ("effect_failed", "reconcile", "not-performed"):
+            return "disproved"
+        case ("effect_failed", _, "not-performed" | "not-started"):
+            return "refused"
+        case ("effect_uncertain", "reconcile", _):
+            return next((doubt for doubt in DOUBTS if doubt == reason), "other")
+    return "other"
+
+
+def _summarize(history: list[_LostLine]) -> LoggedEffectRow | None:
+    """Return the row for one key's sorted lines, or `None` if they show no attempt."""
+    reports = [line.report for line in history]
+    outcome = logged_outcome(reports)
+    if outcome is None:
+        return None
+    first = next(line for line in history if logged_outcome([line.report]))
+    last = history[-1]
+    # A line that only calls the effect uncertain does not undo a refusal.
+    last_news = next(line for line in reversed(history) if line.report != "other")
+    # These doubts refer to an attempt before an earlier restore, whose lines may be missing.
+    earlier_doubts = ("result-lost", "success-denied", "attempt-lost", "acknowledged-lost")
+    is_age_unknown = any(doubt in reports for doubt in earlier_doubts)
+    return LoggedEffectRow(
+        key=last.key,
+        outcome=outcome,
+        position=last.position,
+        not_before=0 if is_age_unknown else first.not_before,
+        is_overruled="overruled" in reports,
+        failure=last_news.failure if outcome == "not-performed" else "",
+        has_open_attempt=has_open_attempt(reports),
+        is_failure_in_doubt=was_declined_in_doubt(reports),
+        handled_failure=_handled_failure(history),
+        acknowledgement="see the old logs" if last_news.report == "acknowledged-lost" else "",
+    )
+
+
+def _handled_failure(history: list[_LostLine]) -> str:
+    """Return the error if one key's last attempt has ended in a handled failure, and otherwise ""."""
+    for line in reversed(history):
+        if line.is_handled:
+            return line.failure
+        if line.report == "intended":
+            break
+    return ""

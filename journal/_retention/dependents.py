@@ -1,0 +1,107 @@
+"""Whether a cursor, `recover` or an operator still needs an event or an effect."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from journal import _store as store
+from journal._consumers.progress.deferred import has_passed
+from journal._consumers.repairs.answers import is_event_wanted
+from journal._effects import ledger
+from journal._effects.duplicates import read_duplicates
+from journal._effects.reading import checked_record, effect_key_of
+from journal._format import records
+from journal._format.records import StoredEffectEvent
+from journal._log.cursors import read_row
+from journal._store import Reader, Row
+from journal.errors import InvalidCompactionError
+from journal.values import SavedCursor
+
+DUPLICATE: Final = (
+    "has happened twice, or succeeded after it was recorded as failed; "
+    "use `journal effects acknowledge` once you have dealt with that"
+)
+FAILED_COMPENSATION: Final = "is a compensation that has failed; resolve it, or dismiss its event"
+_UNFINISHED: Final = "is unfinished; recover or resolve it"
+
+
+# Effects
+
+
+def is_left_to_cursor(entry: StoredEffectEvent) -> bool:
+    """Return whether a consumer's effect has certainly failed. Its event is then needed only by the cursor."""
+    return bool(entry.consumer) and not ledger.may_have_happened(entry)
+
+
+def duplicated_keys(reader: Reader) -> set[bytes]:
+    """Return the encoded keys of the known duplicates that no operator has acknowledged."""
+    return {state.record.key for _, state in read_duplicates(reader)}
+
+
+def has_row_in(row: Row[StoredEffectEvent], *tables: bytes) -> bool:
+    """Return whether any of the tables indexes an effect's record."""
+    return any(key.startswith(tables) for key in store.index_keys(row.record))
+
+
+# Events
+
+
+def cursors_of(cursors: Iterable[SavedCursor], stream: str) -> list[SavedCursor]:
+    """Return the cursors that need a stream's later events."""
+    return [saved for saved in cursors if saved.stream in (stream, None)]
+
+
+def check_passed(reader: Reader, cursors: Iterable[SavedCursor], stream: str, position: int) -> None:
+    """Raise `InvalidCompactionError` if the reader of a saved cursor has not passed a stream's event at `position`.
+
+    That is enough to erase the event or to reset its stream, because readers then leave it out. To compact it, the
+    cursor itself must have passed it. A reader that starts at the cursor would otherwise miss the event, and fail.
+    """
+    for saved in cursors_of(cursors, stream):
+        row = read_row(reader, saved.name)
+        if row is not None and not has_passed(reader, saved.name, row, position):
+            raise InvalidCompactionError(stream, describe_unread(saved, position), saved.name)
+
+
+def describe_unread(saved: SavedCursor, position: int) -> str:
+    """Return the reason why a cursor keeps the event at `position` from being removed."""
+    return (
+        f"saved cursor {saved.name!r} has not reached position {position}; "
+        "let its reader catch up, or give up this stream's waiting events with `journal skip --stream --dismiss`; "
+        "if the cursor is unused, delete it, which skips the effects of all its unread events; "
+        "if it is a failing read model, deploy a fix for the error that `journal status` shows"
+    )
+
+
+def describe_skip(saved: SavedCursor, position: int) -> str:
+    """Return the reason why a consumer keeps the skipped event at `position` from being removed."""
+    return (
+        f"consumer {saved.name!r} has yet to retry the skipped event at position {position}; "
+        "retry or dismiss it as `journal status` shows"
+    )
+
+
+def effects_needing_operations(
+    reader: Reader, may_be_corrupt: Callable[[bytes], bool] = lambda _: False
+) -> Iterator[tuple[int, bytes, str]]:
+    """Yield the effects for which `Journal.recover` or an operator needs an event.
+
+    Each is `(position of the event or 0, encoded key, error text)`. An effect whose key comes from
+    `Committed.effect_key` also needs the event that the key names. A corrupt effect raises
+    `CorruptRecordError`, unless `may_be_corrupt` accepts its encoded key; it then counts as unfinished.
+    """
+    for row in ledger.scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN):
+        if row.problem is not None and may_be_corrupt(effect_key_of(row)):
+            yield 0, effect_key_of(row), _UNFINISHED
+        elif row.problem is None and ledger.is_failed_compensation(row.record):
+            if is_event_wanted(reader, row.record, {}):
+                yield row.record.event_position, row.record.key, FAILED_COMPENSATION
+        elif checked_record(row) and is_left_to_cursor(row.record):
+            continue
+        elif not ledger.is_final(row.record):
+            yield row.record.event_position, row.record.key, _UNFINISHED
+        elif has_row_in(row, store.UNRESOLVED):
+            yield row.record.event_position, row.record.key, "is uncertain; resolve it"
+    for _, state in read_duplicates(reader):
+        yield state.record.event_position, state.record.key, DUPLICATE

@@ -1,0 +1,149 @@
+"""Removing old effects and steps. Each leaves a tombstone with the digest of its key, so that it never runs again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, Final
+
+from journal import _store
+from journal._consumers.progress import lag
+from journal._consumers.repairs import cursor_actions
+from journal._core import requests
+from journal._core.validation import check_function, check_time
+from journal._effects import reading as effect_reading
+from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
+from journal._log.cursors import read_cursors
+from journal._retention import dependents
+from journal._retention.history import read_versions
+from journal.errors import JournalFullError
+from journal.values import SavedCursor
+
+_Prunable = _store.Row[StoredEffectEvent] | _store.Row[StepRecord]
+
+PRUNE_KEYS_MAX: Final = 128
+PRUNE_EVENTS_MAX: Final = 1_024
+
+
+def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requests.Steps[int]:
+    """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
+    check_time(settled_before, "settled_before")
+    if keep is not None:
+        check_function(keep, "keep", ("record",), ctx.is_async)
+    yield _store.Write(space_class=_store.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
+    handled, slowest = yield from requests.Read(slowest_cursor, is_long=True)
+    count = held = 0
+    for table in (_store.EFFECTS, _store.STEPS):
+        start = table
+        while rows := (yield from requests.Read(partial(_read_page, table, start), is_long=True)):
+            start = rows[-1].key + b"\x00"
+            old = []
+            for row in _store.checked(rows):
+                if row.record.at >= settled_before:
+                    continue
+                if row.position > handled:
+                    held += yield from _may_prune(row, None)
+                elif (yield from _may_prune(row, keep)):
+                    old.append(row)
+            count += yield from _prune(old, ctx.now())
+    fields = {"count": count, "settled_before": settled_before}
+    if held and slowest:
+        yield requests.Log("warning", "effects_pruned", fields | {"held": held, "consumer": slowest})
+    elif count:
+        yield requests.Log("info", "effects_pruned", fields)
+    return count
+
+
+def slowest_cursor(reader: _store.Reader) -> tuple[int, str]:
+    """Return the position before the first event that a saved cursor has not read or has skipped, and its name.
+
+    Any later record may be a result that the remaining effects of that event need. If there is no such event, return
+    the head and "".
+    """
+    head = reader.head()
+    return min([(head, ""), *handled_by_each_cursor(reader, read_cursors(reader), head)])
+
+
+def handled_by_each_cursor(reader: _store.Reader, cursors: list[SavedCursor], head: int) -> Iterator[tuple[int, str]]:
+    """Yield the position before each cursor's first unread event and before each skipped one, with its name."""
+    for saved in cursors:
+        yield lag.handled_through(reader, saved.stream, saved.cursor, head), saved.name
+        # The actions are read after the cursor, so that an event which is skipped meanwhile counts as one or the other.
+        skipped = cursor_actions.read_skipped(reader, cursor_actions.read_actions(reader, saved.name))
+        yield from ((position - 1, saved.name) for position in skipped)
+
+
+def _may_prune(row: _Prunable, keep: Any) -> requests.Steps[bool]:
+    if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
+        return True
+    if row.record.phase is not ACCEPTED:
+        return False
+    record = effect_reading.checked_record(row)
+    try:
+        return keep is None or not (yield requests.Callback(keep, (record,)))
+    except Exception as error:
+        raise requests.CallbackError(error) from error
+
+
+def _prune(states: list[_Prunable], at: int) -> requests.Steps[int]:
+    """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
+
+    Return the number of results that were removed.
+    """
+    count, size = 0, PRUNE_KEYS_MAX
+    while states:
+        space_class = _store.SpaceClass.CLEANUP if size == 1 else _store.SpaceClass.NEW_WORK
+        try:
+            write = (yield _store.Decision(partial(_decide_prune, states[:size], at, space_class))).write
+        except JournalFullError:
+            if size == 1:
+                raise
+            size //= 2
+        else:
+            count += sum(record.key is not None for _, record in write.rewrites)
+            states, size = states[write.answer :], min(2 * size, PRUNE_KEYS_MAX)
+    return count
+
+
+def _read_page(table: bytes, start: bytes, reader: _store.Reader) -> list[_store.Row]:
+    return reader.scan(start, _store.prefix_end(table), _store.PAGE_RECORDS)
+
+
+def _decide_prune(
+    states: list[_Prunable], at: int, space_class: _store.SpaceClass, reader: _store.Reader, _: object
+) -> _store.Write:
+    """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
+
+    A state is skipped if it has changed or is still needed.
+    """
+    rows: list[tuple[bytes, None]] = []
+    rewrites: dict[int, PrunedRecord] = {}
+    examined = 0
+    late_events = effect_reading.read_late_events(reader)
+    duplicated = dependents.duplicated_keys(reader)
+    for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
+        if len(rewrites) >= PRUNE_EVENTS_MAX:
+            break
+        examined += 1
+        has_changed = current is None or current.position != state.position
+        is_duplicated = isinstance(state.record, StoredEffectEvent) and state.record.key in duplicated
+        if has_changed or is_duplicated:
+            continue
+        events: list[_Prunable] = [state]
+        if isinstance(state.record, StoredEffectEvent):
+            late = [event for event in late_events if event.record.key == state.record.key]
+            events = [*effect_reading.read_events(reader, state)]
+            events += [version for event in late for version in read_versions(reader, event)]
+            rows += [(key, None) for event in late for key in _store.index_keys(event.record)]
+        rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
+        has_succeeded = isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED
+        if has_succeeded:  # Keep a digest of its key, so that it does not run again.
+            guarantee = getattr(state.record, "guarantee", None)
+            attempts = getattr(state.record, "attempts", 0)
+            rewrites[state.position] = PrunedRecord(
+                first=state.position, at=at, key=_store.digest(state.key), guarantee=guarantee, attempts=attempts
+            )
+        rows += [(key, None) for key in _store.index_keys(state.record)]
+    return _store.Write(
+        guards={}, records=(), rows=rows, space_class=space_class, rewrites=sorted(rewrites.items()), answer=examined
+    )

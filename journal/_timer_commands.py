@@ -1,0 +1,115 @@
+"""`Journal.schedule` and `Journal.cancel_timers`, which are commands that the library defines.
+
+As commands, they do nothing when they are retried, and they are listed among the requests that a restore has lost.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+from journal import _commands
+from journal._codec.keys import check_name
+from journal._commands import Transaction
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_stream
+from journal._log.hooks import Hooks
+from journal._log.streams import read_epoch
+from journal._timers import setting
+from journal.errors import IdentityConflictError
+
+_KEY_START: Final = re.compile(r"journal\.(?P<action>schedule|cancel_timers)/(?P<length>[0-9]{1,9}):")
+
+
+def schedule(
+    tx: Transaction,
+    stream: str,
+    data: Any,
+    op_id: str,
+    name: str | None,
+    when: tuple[datetime | None, timedelta | None],
+) -> None:
+    """Set a timer whose ID the caller has chosen."""
+    at, after = when
+    tx._attempt.schedule(stream, data, name=name, at=at, after=after, op_id=op_id)  # noqa: SLF001 - private to users
+
+
+def cancel_timers(tx: Transaction, stream: str, name: str | None) -> None:
+    """Cancel one timer of a stream, or all of them."""
+    tx.cancel_timers(stream, name)
+
+
+# A retry is recognized by the command's module, name and arguments, so these have to stay the same if this file moves.
+schedule.__module__ = "journal"
+cancel_timers.__module__ = "journal"
+
+
+def execute_schedule(
+    ctx: Context,
+    hooks: Hooks,
+    run: Callable[[Steps[Any]], Any],
+    stream: str,
+    data: Any,
+    *,
+    op_id: str | UUID,
+    name: str | None,
+    at: datetime | None,
+    after: timedelta | None,
+    actor: str,
+    metadata: Mapping[str, str] | None,
+) -> Steps[None]:
+    """Set a timer once for each `op_id`. See `Journal.schedule`."""
+    stream, name, op_id = _check_names(stream, name, op_id)
+    # The command makes these checks too, but only after it has complained of arguments that aren't serializable.
+    setting.due_time(ctx.now(), at, after)
+    setting.encode_event(hooks, stream, op_id, data)
+    if at is not None:
+        at = at.astimezone(UTC)  # A retry may name the same moment in another time zone.
+    key = yield from _key_for("schedule", stream, op_id)
+    arguments = (stream, data, op_id, name, (at, after))
+    call = _commands.new_call(ctx, hooks, run, schedule, arguments, key=key, actor=actor, metadata=metadata)
+    yield from _naming_id(call.settle(), stream, op_id)
+
+
+def execute_cancel(
+    ctx: Context, hooks: Hooks, run: Callable[[Steps[Any]], Any], stream: str, name: str | None, *, op_id: str | UUID
+) -> Steps[None]:
+    """Cancel timers once for each `op_id`, even if they are due or held. See `Journal.cancel_timers`."""
+    stream, name, op_id = _check_names(stream, name, op_id)
+    key = yield from _key_for("cancel_timers", stream, op_id)
+    call = _commands.new_call(ctx, hooks, run, cancel_timers, (stream, name), key=key, actor="", metadata=None)
+    yield from _naming_id(call.settle(fires_timers=False), stream, op_id)
+
+
+def _naming_id(command: Steps[object], stream: str, op_id: str) -> Steps[None]:
+    """Run a command. Let a conflict name the caller's ID, instead of the key that we have derived from it."""
+    try:
+        yield from command
+    except IdentityConflictError as error:
+        raise IdentityConflictError(stream, op_id, error.position, is_for_timer=True) from None
+
+
+def _check_names(stream: str, name: str | None, op_id: str | UUID) -> tuple[str, str | None, str]:
+    if name is not None:
+        name = setting.check_timer_name(name)
+    return check_stream(stream), name, check_name(op_id, "op_id", setting.NAME_BYTES_MAX)
+
+
+def _key_for(action: str, stream: str, op_id: str) -> Steps[str]:
+    """Return a command's key. As with the ID of an event, the `op_id` belongs to one stream, until that is reset."""
+    epoch = yield from Read(partial(read_epoch, stream=stream))
+    return f"journal.{action}/{len(stream)}:{stream}/{epoch.number}/{op_id}"
+
+
+def parse_key(key: str) -> tuple[str, str, str] | None:
+    """Return the action, the stream and the `op_id` in a command's key, or `None` if it is another command's."""
+    start = _KEY_START.match(key)
+    if start is None:
+        return None
+    stream_end = start.end() + int(start["length"])
+    _epoch, _, op_id = key[stream_end + 1 :].partition("/")
+    return start["action"], key[start.end() : stream_end], op_id

@@ -1,0 +1,231 @@
+"""Recurring timers. A cron timer is stored with its next *tick*, and firing replaces that tick with the following one.
+
+The ID of a tick's event comes from the timer's name and the tick. A tick therefore can't be appended twice, even if the
+clock goes back, and its effects keep their keys after a restore. Daylight saving follows the rules of Debian's cron, as
+cronsim implements them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date, datetime, time, timedelta
+from typing import Any, Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from msgspec.structs import replace
+
+from journal._codec.keys import check_name, encode_key
+from journal._core.requests import Context, Steps
+from journal._core.validation import check_stream
+from journal._format.records import RestoredRow, StepRecord, TimerRow
+from journal._log.hooks import Hooks
+from journal._store import STEPS, Conflict, Decision, Reader, Write, read_restored
+from journal._support.imports import import_late
+from journal._support.sizes import SECOND_NS
+from journal._timers import permission, rows, setting
+from journal._timers.rows import TimersByStream, TimerUpdate
+
+_TEXT_BYTES_MAX: Final = 1_024
+"""An expression that lists every minute, hour and day is shorter than this."""
+_FIRST_RECORD_KEY: Final = encode_key("journal.cron")
+
+
+def declare(
+    ctx: Context, hooks: Hooks, stream: str, data: Any, *, expression: str, timezone: str, name: str
+) -> Steps[None]:
+    """Store a cron timer, or update the one with this name. See `Journal.cron`."""
+    stream = check_stream(stream)
+    name = setting.check_timer_name(name)
+    now = ctx.now()
+    timer = TimerRow(
+        stream=stream,
+        name=name,
+        payload=setting.encode_event(hooks, stream, name, data),
+        cron=_check_expression(expression, now),
+        timezone=_check_timezone(timezone),
+    )
+    declared = tick_after(timer, now, now)
+
+    def change(reader: Reader, stored: TimersByStream) -> TimersByStream:
+        old = stored[stream]
+        restore = read_restored(reader)
+        new = [_redeclare(each, declared, now, restore) if each.name == name else each for each in old]
+        if not any(each.name == name for each in old):
+            new.append(declared)
+        rows.check_room(stream, old, new)
+        return {stream: new}
+
+    def start_log(reader: Reader, _: object) -> Write:
+        # A row gets the position of the log's last record. In an empty log that would be 0, which
+        # the guard of a command takes for an absent row. The command would then overlook this timer.
+        if reader.head():
+            return Write()
+        return Write({STEPS + _FIRST_RECORD_KEY: 0}, [StepRecord(_FIRST_RECORD_KEY, now, b"null", None)])
+
+    yield from permission.record_hooks(ctx, hooks)
+    update = TimerUpdate([stream], change, now)
+    while isinstance((yield from update.commit(Decision(start_log))), Conflict):
+        pass  # Another process has just started the log.
+
+
+def _redeclare(old: TimerRow, declared: TimerRow, now: int, restore: RestoredRow | None) -> TimerRow:
+    """Return what becomes of a stored timer when the service declares its name again."""
+    if not old.cron or is_ahead(old, now):
+        return declared
+    updated = replace(old, payload=declared.payload, cron=declared.cron, timezone=declared.timezone)
+    has_same_schedule = (old.cron, old.timezone) == (declared.cron, declared.timezone)
+    if has_same_schedule:
+        return updated
+    day = _day_in(old.op_id)
+    if day is not None and _differ_only_in_time_of_day(old, declared):
+        # The pending run keeps its date, so that the change neither repeats nor skips a day.
+        moved = _tick_on(declared, day)
+        if _tick_id(declared, moved) == old.op_id:
+            return replace(updated, at=moved)
+    # A tick that was due before a restore may have run in the history that was lost. The
+    # new schedule would give that run another ID, so that its effects would happen again.
+    may_have_run = restore is not None and old.at <= restore.at
+    keeps_run = old.at <= now and not may_have_run
+    return updated if keeps_run else declared
+
+
+def _differ_only_in_time_of_day(old: TimerRow, new: TimerRow) -> bool:
+    have_one_time = _time_of_day(old) is not None and _time_of_day(new) is not None
+    have_same_days = old.cron.split()[2:] == new.cron.split()[2:]
+    return have_one_time and have_same_days
+
+
+def is_ahead(timer: TimerRow, now: int) -> bool:
+    """Return whether a cron timer got its next tick from a clock that has since gone back."""
+    return now < min(timer.at, rows.assumed_time(timer))
+
+
+def tick_after(timer: TimerRow, after: int, now: int) -> TimerRow:
+    """Return a cron timer that is set for its first tick after a time."""
+    tick = next(_ticks_after(timer, after))
+    return rows.set_for(_at_tick(timer, tick), tick, now)
+
+
+def latest_tick(timer: TimerRow, now: int) -> TimerRow:
+    """Return a due cron timer at the latest tick that it has reached.
+
+    A timer for every minute misses half a million ticks in a year, so this bisects the time instead of visiting each.
+    """
+    latest = timer.at
+    limit = now  # There is no tick between this time and now.
+    while next(_ticks_after(timer, latest)) <= limit:
+        middle = (latest + limit) // 2
+        tick = next(_ticks_after(timer, middle))
+        if tick <= limit:
+            latest = tick
+        else:
+            limit = middle
+    return timer if latest == timer.at else _at_tick(timer, latest)
+
+
+def past_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
+    """Return a cron timer at the past tick with this ID, which may come from an earlier schedule, or else `None`."""
+    name, _, suffix = op_id.rpartition("#timer@")
+    day = _day_in(op_id)
+    try:
+        if day is None:
+            tick = rows.to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
+            usual_suffix = rows.to_datetime(tick).isoformat()
+        else:
+            usual_suffix = day.isoformat()
+            tick = _tick_on(timer, day)
+            if _tick_id(timer, tick) != op_id or tick > now:  # The earlier schedule's time of day is unknown.
+                tick = _midnight(timer, day)
+    except (ValueError, OverflowError):  # The ID doesn't end with a tick.
+        return None
+    if suffix != usual_suffix:  # Another spelling, such as "Z" for "+00:00", would append the same tick again.
+        return None
+    is_own_past_tick = name == timer.name and 0 <= tick <= now
+    return replace(timer, at=tick, op_id=op_id) if is_own_past_tick else None
+
+
+def successor(timer: TimerRow, fired: TimerRow, now: int) -> TimerRow:
+    """Return what becomes of a stored cron timer once a tick has fired. An operator may fire an earlier tick."""
+    return timer if fired.at < timer.at else tick_after(timer, fired.at, now)
+
+
+def _at_tick(timer: TimerRow, tick: int) -> TimerRow:
+    return replace(timer, at=tick, op_id=_tick_id(timer, tick))
+
+
+def _tick_id(timer: TimerRow, tick: int) -> str:
+    """Return the ID of a tick's event. A run that happens once a day keeps its ID if its time of day changes."""
+    time_of_day = _time_of_day(timer)
+    if time_of_day is None:
+        return f"{timer.name}#timer@{rows.to_datetime(tick).isoformat()}"
+    # Where daylight saving skips the hour before midnight, a tick moves into the next day but belongs to its own.
+    day = (_local_time(timer, tick) - time_of_day).date()
+    return f"{timer.name}#timer@{day.isoformat()}"
+
+
+def _day_in(op_id: str) -> date | None:
+    """Return the local date in the ID of a tick, or `None` if the ID has another form."""
+    try:
+        return date.fromisoformat(op_id.rpartition("@")[2])
+    except ValueError:
+        return None
+
+
+def _tick_on(timer: TimerRow, day: date) -> int:
+    """Return the first tick that belongs to a local date, or to a later one."""
+    ticks = _ticks_after(timer, _midnight(timer, day) - SECOND_NS)
+    tick = next(ticks)
+    belongs_to_day_before = _day_in(_tick_id(timer, tick)) == day - timedelta(days=1)
+    return next(ticks) if belongs_to_day_before else tick
+
+
+def _midnight(timer: TimerRow, day: date) -> int:
+    return rows.to_nanoseconds(datetime.combine(day, time(), ZoneInfo(timer.timezone)))
+
+
+def _time_of_day(timer: TimerRow) -> timedelta | None:
+    """Return the time after midnight at which a timer ticks, or `None` if its expression allows several."""
+    minute, hour, *_ = timer.cron.split()
+    if minute.isdigit() and hour.isdigit():
+        return timedelta(hours=int(hour), minutes=int(minute))
+    return None
+
+
+def _ticks_after(timer: TimerRow, after: int) -> Iterator[int]:
+    for local in import_late("cronsim").CronSim(timer.cron, _local_time(timer, after)):
+        tick = rows.to_nanoseconds(local)
+        # When the clocks go back, a fixed time of day means the first pass of the repeated hour, which may be over.
+        if tick > after:
+            yield tick
+
+
+def _local_time(timer: TimerRow, at: int) -> datetime:
+    return rows.to_datetime(at).astimezone(ZoneInfo(timer.timezone))
+
+
+def _check_expression(expression: object, now: int) -> str:
+    """Return a valid cron expression, with single spaces between its fields."""
+    fields = check_name(expression, "expression", _TEXT_BYTES_MAX).split()
+    advice = "Give the minute, hour, day of the month, month and day of the week, as in '30 2 * * *'."
+    if len(fields) != 5:
+        raise ValueError(f"the cron expression {expression!r} must have five fields, not {len(fields)}. {advice}")
+    cronsim = import_late("cronsim")
+    try:
+        first_tick = next(cronsim.CronSim(expression, rows.to_datetime(now)), None)
+    except (cronsim.CronSimError, ValueError) as error:
+        raise ValueError(f"the cron expression {expression!r} is invalid ({error}). {advice}") from None
+    if first_tick is None:
+        raise ValueError(f"the cron expression {expression!r} doesn't match any date. {advice}")
+    return " ".join(fields)
+
+
+def _check_timezone(timezone: object) -> str:
+    name = check_name(timezone, "timezone", _TEXT_BYTES_MAX)
+    try:
+        ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ValueError(
+            f"unknown time zone {name!r}. Use an IANA name, such as 'Europe/Berlin' or 'UTC'. "
+            "If the name is right, this machine lacks the time zone database: pip install tzdata"
+        ) from None
+    return name
