@@ -17,7 +17,7 @@ from journal import Committed, Intent
 from journal.contrib import sql
 from journal.errors import IdentityConflictError, StateErasedError
 from journal.testing import FakeProvider
-from tests.faults.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
+from tests.faults.operations.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
 from tests.integration.docs.pages import ROOT, write_files
 from tests.support.interpreter import Interpreter
 

@@ -1,0 +1,82 @@
+"""With a lookup, no refusal hides a charge, and no declined charge is accepted."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from journal._effects import endings, ledger, outcomes
+from tests.faults.operations.permanent_failures.histories import VIOLATIONS, Result, Runner, explore
+from tests.faults.operations.permanent_failures.shop import ROUTES
+from tests.support.processes import Processes
+
+for_each_route = pytest.mark.parametrize("route", ROUTES)
+
+EXAMPLES = {
+    "lose-response refuse exact": ("uncertain", "operator"),
+    "arrive-late refuse exact": ("uncertain", "operator"),
+    "lose-request decline exact": ("failed", "right"),
+    "lose-request decline unsure": ("uncertain", "operator"),
+    "lose-request decline broad": ("uncertain", "operator"),
+    "succeed kill-before-record refuse exact": ("uncertain", "operator"),
+    "decline kill-before-record decline exact": ("failed", "right"),
+    "lose-request lose-request decline exact kill-in-lookup": ("failed", "right"),
+    "lose-response refuse blind": ("uncertain", "operator"),
+    "lose-request lose-request decline kill-before-record broad": ("accepted", "misled"),
+}
+"""The ending and the verdict of some histories. The last one is a known limit."""
+
+
+def violations(results: Iterable[Result]) -> list[tuple[str, str]]:
+    return [(result.verdict, result.history) for result in results if result.verdict in VIOLATIONS]
+
+
+@for_each_route
+def test_examples_end_as_documented(route: str, new_journal_location: Callable[[], str], processes: Processes) -> None:
+    with closing(Runner(route, new_journal_location(), processes)) as runner:
+        results = [runner.run(history.split()) for history in EXAMPLES]
+
+    assert {result.history: (result.ending, result.verdict) for result in results} == EXAMPLES
+
+
+@for_each_route
+def test_no_history_without_a_kill_breaks_a_rule(route: str, tmp_path: Path, processes: Processes) -> None:
+    results = list(explore(route, str(tmp_path), processes, kill_share=0))
+
+    assert violations(results) == []
+    verdicts = Counter(result.verdict for result in results)
+    assert (verdicts.total(), verdicts["misled"]) == (201, 0)
+
+
+@for_each_route
+def test_sample_with_kills_breaks_no_rule(
+    route: str, new_journal_location: Callable[[], str], processes: Processes
+) -> None:
+    location = new_journal_location()
+    sample = explore(route, location, processes, share=0.5, kill_share=0.2)
+    results = list(islice(sample, 12 if "://" in location else None))  # A new process is slower on PostgreSQL.
+
+    assert violations(results) == []
+    assert any("kill" in result.history for result in results)
+
+
+@pytest.mark.slow(nightly=True)
+def test_refusal_that_is_final_at_once_hides_a_charge(
+    tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    release = endings.release
+
+    def fail_at_once(progress: Any, started: Any, reason: Any, error: Exception) -> Any:
+        if reason == ledger.UNCONFIRMED:
+            progress.call.intent = replace(progress.call.intent, reconcile=None)
+            return outcomes.record_failure(progress, started, error)
+        return release(progress, started, reason, error)
+
+    monkeypatch.setattr(endings, "release", fail_at_once)
+
+    assert ("hidden", "lose-response refuse") in violations(explore("recover", str(tmp_path), processes, kill_share=0))

@@ -1,0 +1,161 @@
+"""An operator who acts at random, but checks with the provider before each answer."""
+
+import contextlib
+from random import Random
+from typing import Any
+
+from journal import Accepted, Journal, NotPerformed
+from journal.admin import Admin, CursorStatus
+from journal.errors import EffectConflictError, EffectInFlightError, InvalidCompactionError
+from journal.values import EffectRecord
+from tests.faults.operations.repairs.model import Event, Kind, Model
+from tests.faults.operations.repairs.service import CONSUMER, intents
+
+SIGNED: dict[str, Any] = {"actor": "ada", "reason": "checked"}
+REJECTIONS = (ValueError, EffectConflictError, EffectInFlightError, InvalidCompactionError)
+"""The errors for an action that is not allowed. The model assumes that such an action has changed nothing."""
+MISTAKE_SHARE = 0.25
+ACTIONS = (*2 * ("skip", "answer", "retry"), "resend_all", "dismiss", "compact", "erase")
+
+
+class Operator:
+    """Records each action that the journal accepts in the model. It uses only what version 1.0.0rc6 has too."""
+
+    def __init__(self, j: Journal, model: Model, random: Random) -> None:
+        self._journal = j
+        self._admin = Admin(j)
+        self._model = model
+        self._random = random
+
+    def create_cursor(self) -> None:
+        self._journal.recover(CONSUMER, intents=intents, start="beginning")
+
+    def append(self, stream: str, kinds: list[Kind]) -> int:
+        name = f"{stream}{len(self._model.events)}"
+        position = self._journal.append(stream, [kind.value for kind in kinds], op_id=name).position
+        self._model.events[position] = Event(name, stream, position, kinds)
+        self._model.trace.append(f"append {name} at {position}: {', '.join(kinds)}")
+        return position
+
+    def act(self, action: str | None = None) -> None:
+        """Try one of the `ACTIONS`, by default a random one."""
+        with contextlib.suppress(*REJECTIONS):
+            getattr(self, f"_{action or self._random.choice(ACTIONS)}")()
+
+    def repair_everything(self) -> bool:
+        """Answer and retry what the journal lists, without help from the model. Return whether work was left."""
+        self._resend_all()
+        for record in self._unanswered():
+            self._resolve(record, resend=False)
+        cursor = self._cursor()
+        for position in self._listed():
+            self._retry_event(self._model.events[position])
+        return bool(cursor.skipped) or cursor.position is not None
+
+    def listed_actions(self) -> dict[int, str]:
+        """Return the last action on each skipped event, and trace the retries that wait for a failed one."""
+        skipped = self._cursor().skipped
+        self._model.trace += [f"waiting-retry {action.op_id}" for action in skipped if action.waits_for]
+        return {action.position: action.action for action in skipped if action.position}
+
+    def _skip(self) -> None:
+        position = self._cursor().position
+        blocking = [event.position for event in self._model.events.values() if event.is_blocking]
+        event = self._choose([position, *blocking] if position else blocking)
+        self._admin.skip_event(CONSUMER, event.position, force=self._random.random() < 0.7, **SIGNED)
+        event.set_aside()
+        event.is_dismissed = False
+        self._model.trace.append(f"skip {event.name}")
+
+    def _answer(self) -> None:
+        if records := self._unanswered():
+            self._resolve(self._random.choice(records), resend=self._random.random() < 0.5)
+
+    def _resolve(self, record: EffectRecord, *, resend: bool) -> None:
+        event, step = self._effect_of(record)
+        has_happened = event.has_performed(step)
+        outcome = Accepted("done") if has_happened else NotPerformed("checked")
+        resend = resend and not has_happened
+        self._admin.resolve(record.key, outcome, resend=resend, expected_position=record.position, **SIGNED)
+        event.is_refused = False
+        event.note_action()
+        if resend and not event.is_dismissed:
+            event.revive()
+        self._model.trace.append(f"{'resend' if resend else 'answer'} {event.name}.{step} {has_happened=}")
+
+    def _resend_all(self) -> None:
+        """Resend the refusals without checking them. That must not revive an event that was set aside."""
+        records = [effect.record for effect in self._admin.attention(failed=True, limit=None)]
+        positions = [record.position for record in records]
+        applied = self._admin.resolve_all(positions, NotPerformed("funded"), failed=True, resend=True, **SIGNED)
+        for record in records:
+            event, step = self._effect_of(record)
+            event.note_action()
+            if not applied.skipped:
+                event.is_refused = False
+            self._model.trace.append(f"resend-all {event.name}.{step}")
+
+    def _retry(self) -> None:
+        dismissed = [event.position for event in self._model.events.values() if event.is_dismissed]
+        self._retry_event(self._choose(self._listed() + dismissed))
+
+    def _retry_event(self, event: Event) -> None:
+        if self._admin.retry_consumer(CONSUMER, skipped=event.position, **SIGNED):
+            event.revive()
+            self._model.trace.append(f"retry {event.name}")
+
+    def _dismiss(self) -> None:
+        refused = [event.position for event in self._model.events.values() if event.is_refused]
+        event = self._choose(self._listed() + refused)
+        if self._admin.dismiss_event(CONSUMER, event.position, **SIGNED):
+            event.set_aside()
+            event.is_dismissed = True
+            self._model.trace.append(f"dismiss {event.name}")
+
+    def _compact(self) -> None:
+        cursor = self._cursor().cursor
+        passed = [position for position in self._model.events if position <= cursor]
+        listed = self._listed()
+        last = self._choose(listed + passed[-3:])
+        self._journal.compact(last.stream, last.position)
+        for event in self._model.events_through(last.stream, last.position):
+            if event.is_refused and event.position not in listed:
+                event.is_excused = True
+        self._model.trace.append(f"compact {last.name}")
+
+    def _erase(self) -> None:
+        events = self._model.events.values()
+        busy = {event.stream for event in events if not event.is_complete}
+        last = self._choose([event.position for event in events if event.stream not in busy][-2:])
+        self._admin.erase_stream(last.stream, **SIGNED)
+        for event in events:
+            if event.stream == last.stream:
+                event.is_erased = True
+                event.is_queued = False
+                event.is_blocking = False
+        self._model.trace.append(f"erase {last.stream}")
+
+    def _choose(self, positions: list[int]) -> Event:
+        """Return the event at one of these positions, or sometimes any event."""
+        if not positions or self._random.random() < MISTAKE_SHARE:
+            positions = list(self._model.events)
+        return self._model.events[self._random.choice(positions)]
+
+    def _cursor(self) -> CursorStatus:
+        (cursor,) = self._admin.status().cursors
+        return cursor
+
+    def _listed(self) -> list[int]:
+        return [action.position for action in self._cursor().skipped if action.position]
+
+    def _unanswered(self) -> list[EffectRecord]:
+        """Return the uncertain effects and all refusals, including those that `_resend_all` leaves out."""
+        records = [effect.record for effect in self._admin.attention(limit=None)]
+        for record in self._journal.effects(phase="failed"):
+            is_refusal = record.via == "run" and "RefusedError" in (record.error or "")
+            if is_refusal and record not in records:
+                records.append(record)
+        return records
+
+    def _effect_of(self, record: EffectRecord) -> tuple[Event, int]:
+        return self._model.events[int(record.key[1])], int(record.key[2])

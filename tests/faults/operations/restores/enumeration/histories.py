@@ -1,0 +1,148 @@
+"""Enumerates the histories, and judges each one by the provider's ledger."""
+
+import contextlib
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.faults.operations.restores.enumeration.provider import LOOKUPS, Answer
+from tests.faults.operations.restores.enumeration.shop import ROUTES, Kind, Shop
+
+History = tuple[str, ...]
+"""Each step is the `Answer` to a call, or one of `ACTIONS`."""
+
+KINDS = [
+    Kind(route, guarantee, lookup)
+    for route in ROUTES
+    for guarantee in LOOKUPS
+    for lookup in LOOKUPS[guarantee]
+    if route != "direct" or guarantee == "plain" or lookup == "none"  # `run_effect` doesn't take a lookup.
+]
+ACTIONS = {
+    "back-up": Shop.back_up,
+    "restore": Shop.restore,
+    "confirm": Shop.confirm,
+    "decide": Shop.decide,
+    "change": Shop.change,
+}
+VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed")
+LIMITS = ("misled", "refused-unused")
+ROUNDS_MAX = 6
+
+
+class Result(NamedTuple):
+    """`verdict` is "right", or in `VIOLATIONS` or `LIMITS`. `next_steps` lead to the histories that differ."""
+
+    history: History
+    verdict: str
+    decisions: int
+    next_steps: list[str]
+
+
+def explore(kind: Kind, length: int, directory: Path, history: History = ()) -> Iterator[Result]:
+    """Run `history`, and all its continuations of up to `length` steps in total."""
+    result = run(kind, history, directory)
+    yield result
+    if len(history) == length:
+        return
+    for step in result.next_steps:
+        longer = (*history, step)
+        if len(longer) < length or _is_worth_ending(longer):
+            yield from explore(kind, length, directory, longer)
+
+
+def _is_worth_ending(history: History) -> bool:
+    # No restore would use a final backup, and `run` has already ended the shorter history with a successful call.
+    return "restore" in history and history[-1] not in {"back-up", Answer.SUCCEED}
+
+
+def run(kind: Kind, history: History, directory: Path) -> Result:
+    """Run a history in a new shop, and then let the order finish."""
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(dir=directory))
+        shop = Shop(kind, Path(folder), stack)
+        try:
+            for step in history:
+                _take(shop, step)
+            next_steps = _possible_actions(shop)
+            next_steps += _possible_calls(shop)
+            has_finished = _finish(shop)
+        except Exception as error:
+            error.add_note(f"in the history {kind}: {' '.join(history)}")
+            raise
+        return Result(history, _judge(shop, history, has_finished=has_finished), shop.decisions, next_steps)
+
+
+def _take(shop: Shop, step: str) -> None:
+    if step in ACTIONS:
+        ACTIONS[step](shop)
+    else:
+        shop.call(Answer(step))
+
+
+def _possible_actions(shop: Shop) -> list[str]:
+    actions = ["restore"]
+    if shop.j.head() != shop.backup_head:
+        actions.append("back-up")
+    if not shop.is_confirmed:
+        actions.append("confirm")
+    if shop.needs_operator():
+        actions.append("decide")
+    if shop.can_change():
+        actions.append("change")
+    return actions
+
+
+def _possible_calls(shop: Shop) -> list[str]:
+    """Make a call that succeeds, and return the answers that could have made a difference to it."""
+    head = shop.j.head()
+    requests = len(shop.provider.requests)
+    shop.call(Answer.SUCCEED)
+    if len(shop.provider.requests) == requests:
+        return [] if shop.j.head() == head else [Answer.SUCCEED]
+    if shop.kind.route == "intent":  # This intent declares no permanent failures.
+        return [answer for answer in Answer if answer is not Answer.DECLINE]
+    return list(Answer)
+
+
+def _finish(shop: Shop) -> bool:
+    """Confirm, call and decide while the provider works. Return whether the order has come to an end."""
+    if not shop.is_confirmed:
+        shop.confirm()
+        shop.call(Answer.SUCCEED)
+    for _ in range(ROUNDS_MAX):
+        if shop.needs_operator():
+            shop.decide()
+            if shop.provider.is_refunded:  # The operator has given up the shipment, which stays uncertain.
+                shop.call(Answer.SUCCEED)
+                return True
+        elif shop.has_finished:
+            return True
+        shop.call(Answer.SUCCEED)
+    return False
+
+
+def _judge(shop: Shop, history: History, *, has_finished: bool) -> str:
+    """Require that the order was either shipped once or refunded."""
+    provider = shop.provider
+    if provider.shipments > 1:
+        return "repeated"
+    if provider.shipments and provider.is_refunded:
+        return "contradicted"
+    if shop.has_called_early:
+        return "early"
+    if shop.has_mixed_addresses:
+        return "mixed"
+    if shop.is_refused:  # If the logs seem to have a gap, even a content that no effect has used must match.
+        if shop.shipped_to - {shop.address}:
+            return "right"
+        return "refused-unused" if "change" in history else "stuck"
+    if not has_finished:
+        return "stuck"
+    if provider.shipments or provider.is_refunded:
+        return "right"
+    # Even without a restore, the journal believes a lookup's result for an attempt whose outcome is unknown.
+    if shop.kind.lookup == "broad" and Answer.LOSE_REQUEST in provider.requests:
+        return "misled"
+    return "lost"

@@ -1,0 +1,178 @@
+"""A shop that ships one order, or refunds it if the shipment fails, and the shop's operator."""
+
+import contextlib
+import itertools
+import logging
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import journal
+from journal import Accepted, Intent, NotPerformed, current_attempt
+from journal.admin import Admin
+from journal.errors import EffectFailedError, EffectUnresolvedError
+from journal.testing import ManualClock
+from tests.faults.operations.restores.enumeration.provider import (
+    RECEIPT,
+    WINDOW_SECONDS,
+    Answer,
+    DeclinedError,
+    Provider,
+)
+from tests.support.restores import confirm_despite_lost_answers
+
+ORDER = "order-7"
+CALL_INTERVAL_SECONDS = 60
+_IDEMPOTENT: dict[str, Any] = {"plain": False, "idempotent": "forever", "expiring": WINDOW_SECONDS}
+
+
+ROUTES = ("saga", "consumer", "direct", "intent")
+"""The ways to call the effect.
+
+A `saga` refunds with `on_permanent_failure`. A `consumer` continues past an uncertain shipment, which the operator may
+resend. A `direct` call uses `effect` or `run_effect`. A plain `intent` is never declined, but its order can change.
+"""
+
+
+class Kind(NamedTuple):
+    route: str
+    guarantee: str
+    lookup: str
+
+    def __str__(self) -> str:
+        return "/".join(self)
+
+
+class Shop:
+    """Starts with a backup from before the order, and keeps complete logs."""
+
+    def __init__(self, kind: Kind, directory: Path, stack: contextlib.ExitStack) -> None:
+        self.kind = kind
+        self.is_confirmed = True
+        self.has_finished = False
+        self.has_called_early = False  # The shipment was sent or looked up before a confirmation.
+        self.address = "home"
+        self.shipped_to: set[str] = set()  # the addresses of all requests, whatever has become of them
+        self.has_mixed_addresses = False  # The shipment to one address was sent or looked up for another.
+        self.is_refused = False
+        self.decisions = 0
+        self._stack = stack
+        self._paths = (directory / str(number) for number in itertools.count())
+        self._clock = ManualClock()
+        self.provider = Provider(kind.guarantee, kind.lookup, self._clock)
+        self._log = directory / "shop.log"
+        logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other histories
+        logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self._log))))
+        self._open = partial(journal.open, grace=0, clock=self._clock, logger=logger)
+        self.j = stack.enter_context(self._open(next(self._paths)))
+        self.j.append("shop", "opened", op_id="opened")  # This gives the backup a time, and the log a line.
+        self.back_up()
+
+    def call(self, answer: Answer) -> None:
+        """Repeat the client's request, and run the work that is due."""
+        self._clock.advance(CALL_INTERVAL_SECONDS)
+        self.provider.answer = answer
+        self.has_finished = self._request()
+
+    def change(self) -> None:
+        """Let the client send the order with another address, under the same ID."""
+        self.address = "office" if self.address == "home" else "home"
+
+    def can_change(self) -> bool:
+        return self.kind.route == "intent" and not self.is_confirmed and not any(self.j.read("orders"))
+
+    def back_up(self) -> None:
+        self._backup = next(self._paths)
+        self.j.backup(self._backup)
+        self.backup_head = self.j.head()
+
+    def restore(self) -> None:
+        self._clock.advance(1)
+        location = next(self._paths)
+        journal.restore(self._backup, location, clock=self._clock)
+        self.j.close()
+        self.j = self._stack.enter_context(self._open(location))
+        self.is_confirmed = False
+
+    def confirm(self) -> None:
+        # The logs are complete, but the jump between two restores in one second looks like a gap.
+        confirm_despite_lost_answers(self.j, [self._log], "orders")
+        self.is_confirmed = True
+
+    def needs_operator(self) -> bool:
+        return any(self.j.effects(phase="uncertain"))
+
+    def decide(self) -> None:
+        """Resolve the uncertain shipment from the provider's ledger."""
+        self.decisions += 1
+        if self.provider.is_refunded:  # `NotPerformed` would ship the order.
+            return
+        record = self.j.record(ORDER)
+        assert record is not None
+        Admin(self.j).resolve(
+            ORDER,
+            Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
+            resend=self.kind.route == "consumer" and not self.provider.shipments,
+            expected_position=record.position,
+            actor="operator",
+            reason="checked",
+        )
+
+    def _request(self) -> bool:
+        """Take the order, and return whether its work has ended."""
+        if self.kind.route == "direct":
+            return self._call_directly()
+        self.address = next((event.data for event in self.j.read("orders")), self.address)
+        self.j.append("orders", self.address, op_id=ORDER)
+        if self.kind.route == "consumer":
+            self.j.recover("orders", intents=self._intents, stream="orders", start="beginning", on_uncertain="continue")
+            return self._act_on_result()
+        stop = self.j.recover(intents=self._intents, stream="orders").stopped
+        self.is_refused = stop is not None and stop.reason == "conflict"
+        return stop is None or self.is_refused
+
+    def _call_directly(self) -> bool:
+        lookup = None if self.kind.lookup == "none" else self._look_up
+        with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed, TimeoutError, DeclinedError):
+            if idempotent := _IDEMPOTENT[self.kind.guarantee]:
+                self.j.run_effect(ORDER, self._send, idempotent=idempotent, permanent=DeclinedError)
+            else:
+                self.j.effect(ORDER, run=self._send, reconcile=lookup, permanent=DeclinedError)
+        return self._act_on_result()
+
+    def _act_on_result(self) -> bool:
+        """Refund the order if its shipment has failed permanently. Return whether the shipment has an outcome."""
+        record = self.j.record(ORDER)
+        if record is None:
+            return False
+        if record.reason == "permanent":
+            self.provider.refund()
+            return True
+        return record.phase == "accepted"
+
+    def _intents(self, _event: object) -> list[Intent]:
+        intent = Intent(
+            ORDER,
+            run=self._send,
+            reconcile=None if self.kind.lookup == "none" else self._look_up,
+            idempotent=_IDEMPOTENT[self.kind.guarantee],
+            permanent=() if self.kind.route == "intent" else DeclinedError,
+            on_permanent_failure=self._refund if self.kind.route == "saga" else None,
+        )
+        return [intent]
+
+    def _refund(self, _error: EffectFailedError) -> list[Intent]:
+        return [Intent("refund", run=self.provider.refund, idempotent="forever")]
+
+    def _send(self) -> str:
+        self._note_call()
+        self.shipped_to.add(self.address)
+        return self.provider.ship(current_attempt().idempotency_key)
+
+    def _look_up(self) -> str | None:
+        self._note_call()
+        return self.provider.look_up(current_attempt().idempotency_key)
+
+    def _note_call(self) -> None:
+        self.has_called_early |= not self.is_confirmed
+        self.has_mixed_addresses |= bool(self.shipped_to - {self.address})

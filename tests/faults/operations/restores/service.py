@@ -1,0 +1,209 @@
+"""A service that reaches each kind of effect by each route, and the operator who resolves uncertain effects."""
+
+import contextlib
+import logging
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import journal
+from journal import Accepted, Committed, Intent, NotPerformed, Retry, Transaction
+from journal.admin import Admin
+from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, JournalUnavailableError, Key
+from journal.values import EffectRecord
+from tests.faults.operations.restores.provider import LOOKUP_KINDS, Order, Provider, SoldOutError
+from tests.support.lines import append_line
+from tests.support.processes import TIMEOUT_SECONDS, receive_from_parent, send_to_parent
+from tests.support.threads import wait_until
+
+RETRY = Retry(initial=0.001, maximum=0.25)
+POLL_SECONDS = 0.25
+
+
+@dataclass
+class Queued:
+    order: Order
+
+
+@dataclass
+class Placed:
+    order: Order
+
+
+def place(tx: Transaction, order: Order) -> None:
+    tx.append(order.id, Placed(order))
+
+
+def effect_name(key: Key) -> str:
+    """Return the provider's name for an effect, which is the last part of its key."""
+    return str(key[-1] if isinstance(key, tuple) else key)
+
+
+class Service:
+    def __init__(self, location: str, directory: Path) -> None:
+        self._location = location
+        self.provider = Provider(directory)
+        self.j = journal.open(location, events=Queued | Placed, grace=0)
+
+    def is_unconfirmed(self) -> bool:
+        restored = self.j.restored()
+        return restored is not None and not restored.confirmed_at
+
+    def request(self, order: Order) -> None:
+        if order.route == "direct":
+            self._call(order)
+        elif order.route in {"recover", "consume"}:
+            self.j.append(order.route, Queued(order), op_id=order.name)
+        else:
+            self.j.execute(place, order, key=order.name)
+
+    def recover(self) -> bool:
+        """Run the effects of the route `recover`, and return whether it has reached the end."""
+        return not self.j.recover(intents=self._intents, stream="recover", on_uncertain="continue").stopped
+
+    def consumer(self) -> contextlib.AbstractContextManager[object]:
+        return self.j.consumer(
+            "orders", intents=self._intents, stream="consume", start="beginning", on_uncertain="continue", retry=RETRY
+        )
+
+    def wait_for_consumer(self) -> None:
+        events = list(self.j.read("consume"))
+        self.j.wait_for_cursor("orders", events[-1].position if events else 0, TIMEOUT_SECONDS)
+        for event in events:  # A consumer does not return to an effect that was uncertain when it passed.
+            record = self.j.record(event.op_id)
+            if record and record.phase in {"failed", "intent"}:
+                self._call(event.data.order)
+
+    def fulfil(self) -> int:
+        """Take each order that a command has placed as far as it can go. Return the number that have stopped."""
+        streams = dict.fromkeys(event.stream for event in self.j.read(types=Placed))
+        return sum(not self._finish_stream(stream) for stream in streams)
+
+    def decide(self) -> None:
+        """Act as an operator who checks each uncertain effect with the provider."""
+        delivered = self.provider.counts()
+        for record in list(self.j.effects(phase="uncertain")):
+            name = effect_name(record.key)
+            if name in delivered:
+                choice = "accepted"
+                self._resolve(record, Accepted(name))
+            else:
+                choice = "not performed"
+                self._resolve(record, NotPerformed("not delivered"))
+            append_line(self.provider.directory / "decisions", [name, record.reason or "interrupted", choice])
+
+    def count_unfinished(self) -> int:
+        """Count the effects that have neither succeeded nor been compensated."""
+        return sum(record.phase != "accepted" and record.reason != "handled" for record in self.j.effects())
+
+    def _finish_stream(self, stream: str) -> bool:
+        """Run a stream's effects, one at a time so that a kill interrupts only one. Return whether all have settled."""
+        while True:
+            sequence = self.j.sequence(stream)
+            stop = self.j.recover(intents=self._fulfilment, stream=stream).stopped
+            if stop is None:
+                if self.j.sequence(stream) == sequence:  # Otherwise, a chain has added its second event.
+                    return True
+            elif self._is_uncertain(stop.key) or self.is_unconfirmed():
+                return False
+            else:
+                assert stop.reason != "conflict", stop
+
+    def _is_uncertain(self, key: Key | None) -> bool:
+        record = None if key is None else self.j.record(key)
+        return record is not None and record.phase == "uncertain"
+
+    def _fulfilment(self, event: Committed[Placed]) -> Iterator[Intent]:
+        order = event.data.order
+
+        def step(action: str, **options: Any) -> Intent:
+            effect = order.then(action)
+            self.provider.reach(effect, "kill-between")
+            key = effect.name if order.kind == "once" else event.effect_key(effect.name)
+            return self._intent(key, effect, **options)
+
+        yield step(order.action)
+        if order.route == "saga":
+            yield step("ship", permanent=SoldOutError, on_permanent_failure=lambda _: [step("refund")])
+        elif order.route == "chain" and order.action == "send":
+            follow_up = order.then("follow")
+            self.j.execute(place, follow_up, key=follow_up.name)
+
+    def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
+        resolve = partial(
+            Admin(self.j).resolve,
+            record.key,
+            outcome,
+            expected_position=record.position,
+            actor="operator",
+            reason="checked",
+        )
+        try:
+            resolve()
+        except EffectInFlightError as error:  # A restored database cannot know that the backup's processes ended.
+            assert error.silent_owner
+            command = ["journal", "store", "owners", "retire", self._location, error.silent_owner]
+            subprocess.run([sys.executable, "-m", *command], check=True)
+            resolve()
+
+    def _intents(self, event: Committed[Queued]) -> list[Intent]:
+        return [self._intent(event.op_id, event.data.order)]
+
+    def _intent(self, key: Key, order: Order, **options: Any) -> Intent:
+        return Intent(
+            key,
+            run=partial(self.provider.send, order),
+            reconcile=(lambda: self.provider.look_up(order)) if order.kind in LOOKUP_KINDS else None,
+            idempotent="forever" if order.kind == "idempotent" else False,
+            **options,
+        )
+
+    def _call(self, order: Order) -> None:
+        intent = self._intent(order.name, order)
+        with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed):  # The client retries later.
+            if intent.idempotent:
+                self.j.run_effect(intent.key, run=intent.run)
+            else:
+                self.j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
+
+
+def serve(location: str, directory: Path, orders: list[Order], *, has_operator: bool, has_workers: bool) -> int:
+    """Take the orders, do all work that isn't left to workers, and return the number of unfinished effects."""
+    logging.basicConfig(level="INFO", filename=directory / "service.log")
+    service = Service(location, directory)
+    with service.j:
+        is_unconfirmed = service.is_unconfirmed()
+        if has_operator:
+            service.decide()
+        for order in orders:
+            service.request(order)
+        while not service.recover() and not is_unconfirmed:
+            continue  # The provider refuses only once for each planted fault.
+        if not has_workers:
+            service.fulfil()
+        if not is_unconfirmed:
+            with contextlib.nullcontext() if has_workers else service.consumer():
+                service.wait_for_consumer()
+        return service.count_unfinished()
+
+
+def work(location: str, directory: Path, number: int) -> None:
+    """Run the consumer until the process is killed, and fulfil the orders whenever the parent asks."""
+    logging.basicConfig(level="INFO", filename=directory / f"worker-{number}.log")
+    service = Service(location, directory)
+
+    def try_to_fulfil() -> bool:
+        try:
+            send_to_parent(service.fulfil())
+        except JournalUnavailableError:  # A failover has broken a connection.
+            return False
+        return True
+
+    with service.consumer():
+        send_to_parent("started")
+        while receive_from_parent():
+            wait_until(try_to_fulfil)

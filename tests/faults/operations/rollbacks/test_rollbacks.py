@@ -1,0 +1,41 @@
+"""Version 1.0.0rc6 and this one continue each other's work while streams are blocked. Nothing is lost or repeated."""
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.faults.operations.rollbacks.histories import CURRENT, RC6, SITUATIONS, run_history
+from tests.faults.operations.rollbacks.releases import MissingReleaseError, rc6_processes
+from tests.support.processes import Processes
+
+pytestmark = pytest.mark.needs("git history")
+
+
+@pytest.fixture(scope="module")
+def rc6() -> Iterator[Processes]:
+    with contextlib.ExitStack() as stack:
+        try:
+            processes = stack.enter_context(rc6_processes())
+        except MissingReleaseError as error:
+            pytest.skip(str(error))
+        yield processes
+
+
+@pytest.mark.parametrize(
+    "situations",
+    [
+        pytest.param(["rollback"], id="sample"),
+        pytest.param(SITUATIONS, id="all", marks=pytest.mark.slow(nightly=True)),
+    ],
+)
+def test_turns_of_both_versions_break_no_rule(
+    new_journal_location: Callable[[], str], rc6: Processes, processes: Processes, situations: list[str]
+) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(60):
+        counts += run_history(seed, new_journal_location(), {RC6: rc6, CURRENT: processes})
+        if all(counts[situation] for situation in situations):
+            return
+    pytest.fail(f"a situation never occurred: {counts}")
