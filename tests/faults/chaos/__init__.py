@@ -1,1 +1,1 @@
-"""A whole service under mixed faults of its processes, network and database. See `campaign.py`."""
+"""Services that run in real processes, which a supervisor kills and restarts."""

@@ -9,7 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.faults.chaos.campaign import LOAD, Campaign
+from tests.faults.chaos.shop.campaign import LOAD, Campaign
 from tests.support.postgres import cluster_root
 from tests.support.processes import ForkServer
 

@@ -1,0 +1,123 @@
+"""A process that stores its share of the webhooks, reads those of the others, and runs their effects."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import journal
+from journal import Committed, Intent, Journal, NotPerformed, Reducer, Retry
+from journal.errors import JournalError
+from tests.faults.chaos.mirror import crash_points, probes, tenants
+from tests.faults.chaos.mirror.site import PROCESSES, Site
+from tests.faults.chaos.webhooks.service import Webhook, requests_of
+from tests.support.stubs import RecordingLogger
+from tests.support.threads import TIMEOUT_SECONDS
+
+STREAM = "webhooks"
+POLL_SECONDS = 0.01
+GRACE_SECONDS = 0.02
+BACKLOG_MAX = 30  # The effects would otherwise fall ever further behind the appends.
+RETRY = Retry(attempts=1000, initial=POLL_SECONDS, maximum=POLL_SECONDS)
+
+# A mirror switches files only if rows are overwritten or deleted, as these snapshots are.
+LATEST_WEBHOOKS = Reducer(list, lambda latest, webhook: [*latest[-5:], webhook], list[Any], snapshot_every=1)
+
+
+def options_of(site: Site) -> dict[str, Any]:
+    return {"mirror": site.mirror, "state": LATEST_WEBHOOKS, "grace": GRACE_SECONDS, "logger": RecordingLogger()}
+
+
+def send(site: Site, request: str) -> int:
+    crash_points.reach(site.directory, "before-request")
+    proof = site.provider.deliver(request)
+    crash_points.reach(site.directory, "after-request")
+    return proof
+
+
+def look_up(site: Site, request: str) -> int | None:
+    site.counters.add("lookups")
+    return site.provider.look_up(request)
+
+
+def append(site: Site, j: Journal, webhook: Webhook) -> None:
+    result = j.append(STREAM, webhook, op_id=webhook["delivery"])
+    if isinstance(result, Committed):
+        site.add_seen(result)
+
+
+def store_webhooks(site: Site, j: Journal, slot: int, catch_up: Callable[[], None]) -> None:
+    """Store webhooks until the campaign ends. Like a real sender, never repeat one that was acknowledged."""
+    while True:
+        append(site, j, site.webhook(slot + PROCESSES * site.count_acknowledged(slot)))
+        site.acknowledge(slot)
+        crash_points.reach(site.directory, "after-acknowledgement")
+        j.load(STREAM)
+        catch_up()
+        for event in j.read(STREAM, backwards=True, limit=PROCESSES):
+            site.add_seen(event)
+        if site.end_marker.exists():
+            return
+
+
+def serve_with_recover(site: Site, slot: int) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        site.add_seen(event)
+        return [
+            Intent(request, run=partial(send, site, request), reconcile=partial(look_up, site, request))
+            for request in requests_of(event.data)
+        ]
+
+    def settle() -> None:
+        while j.recover(tenants.CURSOR, intents=intents, start="beginning").stopped:
+            time.sleep(POLL_SECONDS)
+
+    with journal.open(site.journal, create=True, **options_of(site)) as j:
+        store_webhooks(site, j, slot, settle)
+
+
+def serve_with_consumer(site: Site, slot: int) -> None:
+    """Each process has another concurrency. The last one also calls `recover` beside whichever consumer runs."""
+
+    def send_unless_blocked(event: Committed, request: str) -> int:
+        if tenants.is_blocked(site, event):
+            raise NotPerformed("the account is frozen")
+        tenants.note_request(site, event)
+        return send(site, request)
+
+    def intents(event: Committed) -> list[Intent]:
+        site.add_seen(event)
+        return [
+            Intent(request, run=partial(send_unless_blocked, event, request), reconcile=partial(look_up, site, request))
+            for request in requests_of(event.data)
+        ]
+
+    def wait_for_backlog() -> None:
+        if slot == PROCESSES - 1:
+            j.recover(tenants.CURSOR, intents=intents)
+        *_, earlier = j.read(STREAM, backwards=True, limit=BACKLOG_MAX)
+        while not (tenants.is_delivered(site, earlier) or tenants.is_blocked(site, earlier)):
+            time.sleep(POLL_SECONDS)
+
+    options: dict[str, Any] = {"concurrency": 2 + slot, "ordered_by": tenants.tenant_of, "retry": RETRY}
+    with (
+        journal.open(site.journal, create=True, **options_of(site)) as j,
+        j.consumer(tenants.CURSOR, intents=intents, start="beginning", **options),
+    ):
+        store_webhooks(site, j, slot, wait_for_backlog)
+        (last,) = j.read(STREAM, backwards=True, limit=1)
+        j.wait_for_cursor(tenants.CURSOR, last.position, timeout=TIMEOUT_SECONDS)
+
+
+SERVICES = {"recover": serve_with_recover, "consumer": serve_with_consumer}
+
+
+def main(directory: str, service: str, slot: int, bug: str | None) -> None:
+    site = Site(Path(directory))
+    probes.install(site, bug)
+    try:
+        SERVICES[service](site, slot)
+    except (JournalError, FileNotFoundError):
+        if site.journal.exists():
+            raise

@@ -1,0 +1,1 @@
+"""A whole service under mixed faults of its processes, network and database. See `campaign.py`."""

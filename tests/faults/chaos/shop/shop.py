@@ -1,0 +1,120 @@
+"""The events, commands and effects of the consumer that each worker runs for its whole life.
+
+The key of an effect is the `id` in its event, a slash and the action. The provider's record uses the same key.
+"""
+
+import random
+import secrets
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final
+
+from journal import Committed, EffectFailedError, Intent, Journal, Reducer, Refused, Transaction
+from tests.faults.chaos.provider import DEBIT, DeclinedError
+from tests.faults.chaos.shop import ledger
+from tests.faults.chaos.shop.site import PassingError, Site
+
+CURSOR: Final = "shop"
+CONCURRENCY: Final = 8
+MAIL: Final = "mail"
+"""The action that has neither a lookup nor deduplication. An operator has to resolve an interrupted attempt."""
+APPROVAL_SECONDS: Final = 1
+
+
+@dataclass
+class Ordered:
+    id: str
+
+
+@dataclass
+class Billed:
+    id: str
+
+
+@dataclass
+class TripBooked:
+    id: str
+
+
+@dataclass
+class Decided:
+    id: str
+    decision: str
+
+
+def _decide_once(decision: str, event: Decided) -> str:
+    if decision:
+        raise Refused(f"the expense is already {decision}")
+    return event.decision
+
+
+EXPENSES: Final = Reducer(str, _decide_once, str, prefix="expense-")
+
+
+def claim_expense(tx: Transaction, name: str) -> None:
+    tx.schedule(name, Decided(name, "expired"), name="expiry", after=timedelta(seconds=APPROVAL_SECONDS))
+
+
+def approve_expense(tx: Transaction, name: str) -> None:
+    tx.append(name, Decided(name, "approved"))
+    tx.cancel_timers(name, "expiry")
+
+
+class Shop:
+    def __init__(self, site: Site, journal: Journal) -> None:
+        self._site = site
+        self._journal = journal
+
+    def intents(self, event: Committed) -> Iterable[Intent]:
+        match event.data:
+            case Ordered(name):
+                return self._fulfil(name)
+            case Billed(name):
+                return [self._intent(name, "charge")]
+            case Decided(name, decision):
+                return [self._intent(name, "announce", decision)]
+            case TripBooked(name):
+                return self._book_trip(name)
+            case ledger.Placed(name):
+                # Compete with the ledger for the same effect.
+                send = partial(self._site.send, ledger.PAYOUT, ledger.key_of(event, ledger.PAYOUT), CURSOR)
+                return [Intent(event.effect_key(ledger.PAYOUT), send, self._site.look_up), self._intent(name, "thank")]
+        return []
+
+    def _fulfil(self, name: str) -> Iterator[Intent]:
+        token = self._journal.step(f"{name}/token", _draw_token)
+        yield self._intent(name, "reserve", token, reconcile=None, idempotent="forever")
+        yield self._intent(name, "charge", token)
+        _fail_sometimes()
+        yield self._intent(name, MAIL, token, reconcile=None, idempotent=False)
+
+    def _book_trip(self, name: str) -> list[Intent]:
+        undo = partial(self._undo_trip, name)
+        return [
+            self._intent(name, "book"),
+            self._intent(name, DEBIT, idempotent="forever", permanent=DeclinedError, on_permanent_failure=undo),
+            self._intent(name, "tickets"),
+        ]
+
+    def _undo_trip(self, name: str, _error: EffectFailedError) -> Iterator[Intent]:
+        yield self._intent(name, "undo", self._journal.result(f"{name}/book"))
+        _fail_sometimes()
+        yield self._intent(name, "apologize")
+
+    def _intent(self, name: str, action: str, text: str = "", **options: Any) -> Intent:
+        key = f"{name}/{action}"
+        send = partial(self._site.send, action, key, text, is_idempotent=bool(options.get("idempotent")))
+        options.setdefault("reconcile", self._site.look_up)
+        return Intent(key, send, **options)
+
+
+def _draw_token() -> str:
+    _fail_sometimes()
+    return secrets.token_hex(4)
+
+
+def _fail_sometimes() -> None:
+    if random.random() < 0.05:
+        raise PassingError
