@@ -2,20 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, cast
-
-import typer
-
 from journal.cli import change_options, common
-
-_Kind = Annotated[str, typer.Argument(metavar="KIND", help="The word `consumer`.")]
-_Name = Annotated[str, typer.Argument(metavar="NAME", help="The consumer's name.")]
 
 
 def pause(
     path: common.JournalPath,
-    kind: _Kind,
-    name: _Name,
+    name: common.ConsumerName,
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
@@ -25,14 +17,13 @@ def pause(
     """Stop a consumer's effects from starting. Running ones finish."""
     name = common.parse_name(name)
     with change_options.open_admin(path, log) as admin:
-        changed = admin.pause(cast("Any", kind), name, actor=actor, reason=reason)
-    _report_pause(kind, name, "paused", changed, as_json)
+        changed = admin.pause(name, actor=actor, reason=reason)
+    _report_pause(name, "paused", changed, as_json)
 
 
 def resume(
     path: common.JournalPath,
-    kind: _Kind,
-    name: _Name,
+    name: common.ConsumerName,
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
@@ -42,10 +33,10 @@ def resume(
     """Let a consumer run again after `journal pause`."""
     name = common.parse_name(name)
     with change_options.open_admin(path, log) as admin:
-        changed = admin.resume(cast("Any", kind), name, actor=actor, reason=reason)
-    _report_pause(kind, name, "active", changed, as_json)
+        changed = admin.resume(name, actor=actor, reason=reason)
+    _report_pause(name, "active", changed, as_json)
 
 
-def _report_pause(kind: str, name: str, state: str, changed: bool, as_json: bool) -> None:
-    text = f"{kind} {name!r} is {'now' if changed else 'already'} {state}"
-    common.print_report(text, as_json, kind=kind, name=name, state=state, changed=changed)
+def _report_pause(name: str, state: str, changed: bool, as_json: bool) -> None:
+    text = f"consumer {name!r} is {'now' if changed else 'already'} {state}"
+    common.print_report(text, as_json, name=name, state=state, changed=changed)

@@ -22,14 +22,14 @@ def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, comman
     (group,) = set(re.findall(r"\(group (\w+)\)", command("status", 1).stdout))
     resend = f"resolve --all --failed --group {group} --not-performed refused --resend"
 
-    assert "now paused" in command("pause consumer collect --reason outage --actor ann").stdout
+    assert "now paused" in command("pause collect --reason outage --actor ann").stdout
     assert "paused by ann" in command("status", 1).stdout
     assert len(command(f"{resend} --dry-run --json").stdout.splitlines()) == 3
     assert "resolved 3 effects" in command(f"{resend} --reason fixed").stdout
     invoices.recover()
     assert invoices.charges == []
 
-    assert json.loads(command("resume consumer collect --reason over --json").stdout)["changed"]
+    assert json.loads(command("resume collect --reason over --json").stdout)["changed"]
     invoices.recover()
     assert invoices.charges == ["in-1", "in-2", "in-3"]
 
@@ -58,9 +58,8 @@ def test_outage_of_a_mailer_is_cleared_with_one_command(tmp_path: Path, lost: Co
 @pytest.mark.parametrize(
     "line, message",
     [
-        ("retry --consumer collect", "--reason"),
-        ("pause consumer colect --reason x", "colect"),
-        ("pause stream ann --reason x", "'consumer'"),
+        ("retry collect", "--reason"),
+        ("pause colect --reason x", "colect"),
         ("audit logs service.log --since yesterday", "not a time"),
         ("effects --duplicates --limit 1", "cannot be combined"),
         ("erase --reason x", "--stream"),

@@ -298,12 +298,12 @@ def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progr
             assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
             assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
         else:
-            assert run("pause", "copy", "consumer", "payouts", "--reason", "restore").exit_code == 0
+            assert run("pause", "copy", "payouts", "--reason", "restore").exit_code == 0
             assert run(*CONFIRM, "--logs", LOG).exit_code == 0
             assert "it succeeded later" in run("status", "copy").stdout
             assert run("resolve", "copy", "pay", "--accepted", "null", "--reason", "logged").exit_code == 0
-            assert run("resume", "copy", "consumer", "payouts", "--reason", "restored").exit_code == 0
-        assert run("retry", "copy", "1", "--consumer", "payouts", "--reason", "reopened").exit_code == 0
+            assert run("resume", "copy", "payouts", "--reason", "restored").exit_code == 0
+        assert run("retry", "copy", "payouts", "1", "--reason", "reopened").exit_code == 0
     assert "lost resend" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
     if not is_confirmed():
         assert run(*CONFIRM, "--logs", LOG).exit_code == 0
@@ -316,15 +316,15 @@ def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progr
 def test_lost_resume_is_listed_without_holding_up_the_confirmation(live: Journal) -> None:
     live.append("ann", 1, op_id="1")
     live.recover("mails", intents=lambda _: [], start="end")
-    Admin(live).pause("consumer", "mails", **SIGNED)
+    Admin(live).pause("mails", **SIGNED)
     live.backup("copy")
-    Admin(live).resume("consumer", "mails", **SIGNED)
+    Admin(live).resume("mails", **SIGNED)
     live.append("bob", 1, op_id="1")
 
     assert losses() == [("event",), ("resume",)]
     assert run(*CONFIRM, "--logs", LOG).exit_code == 0
     assert "lost resume" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
-    run("resume", "copy", "consumer", "mails", "--reason", "fixed")
+    run("resume", "copy", "mails", "--reason", "fixed")
     assert "lost resume" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
 
 
@@ -341,15 +341,15 @@ def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
     admin = Admin(live)
     for name in ("kept", "resumed", "lost", "repeated"):
         live.recover(name, intents=lambda _: [], start="end")
-    admin.pause("consumer", "kept", **SIGNED)
-    admin.pause("consumer", "resumed", **SIGNED)
-    admin.resume("consumer", "resumed", **SIGNED)
+    admin.pause("kept", **SIGNED)
+    admin.pause("resumed", **SIGNED)
+    admin.resume("resumed", **SIGNED)
     live.append("ann", 1, op_id="1")
     live.backup("copy")
-    admin.pause("consumer", "lost", **SIGNED)
-    admin.pause("consumer", "repeated", **SIGNED)
+    admin.pause("lost", **SIGNED)
+    admin.pause("repeated", **SIGNED)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
-        Admin(restored).pause("consumer", "repeated", **SIGNED)
+        Admin(restored).pause("repeated", **SIGNED)
 
     assert losses("consumer") == [("pause", "lost")]
 

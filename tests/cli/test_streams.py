@@ -56,7 +56,7 @@ def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
         tenants.errors["ann-order"] = ExpiredError()
         tenants.append("ann-order", "ann-cancel")
         tenants.recover()
-    resend = ["retry", tmp_path, "--consumer=hooks", "--stream=ann", "--resend", "--reason=fixed"]
+    resend = ["retry", tmp_path, "hooks", "--stream=ann", "--resend", "--reason=fixed"]
 
     stopped = run(*resend)
     allowed = run(*resend, "--out-of-order")

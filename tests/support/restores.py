@@ -119,9 +119,9 @@ def confirm_despite_lost_answers(j: journal.Journal, logs: list[Path], consumer:
         if not re.search("the (skip|resend) of event", str(error)):
             raise
         admin = Admin(j)
-        admin.pause("consumer", consumer, actor="operator", reason="restore")
+        admin.pause(consumer, actor="operator", reason="restore")
         confirm_despite_gaps(j, logs, **options)
-        admin.resume("consumer", consumer, actor="operator", reason="restore")
+        admin.resume(consumer, actor="operator", reason="restore")
 
 
 def refuse(*_: object) -> None:

@@ -145,7 +145,7 @@ def _consumer_pauses(cursors: list[CursorStatus], indexes: Indexes) -> Iterator[
     """Yield the pauses of some cursors. They are not records of the log, so their times identify them."""
     for cursor in cursors:
         if cursor.is_paused and (each := indexes[cursor.name].pause):
-            yield Pause("consumer", cursor.name, each.at, each.actor, each.reason, position=each.at)
+            yield Pause(cursor.name, each.at, each.actor, each.reason, position=each.at)
 
 
 def _running_effects(store: Store) -> list[Row[StoredEffectEvent]]:

@@ -18,11 +18,11 @@ WORKERS = pytest.mark.parametrize("concurrency", [1, 4])
 
 
 def pause(payroll: Payroll) -> bool:
-    return payroll.admin.pause("consumer", "wages", **BY)
+    return payroll.admin.pause("wages", **BY)
 
 
 def resume(payroll: Payroll) -> bool:
-    return payroll.admin.resume("consumer", "wages", **BY)
+    return payroll.admin.resume("wages", **BY)
 
 
 def give_it_time(payroll: Payroll) -> None:
@@ -193,7 +193,7 @@ def test_repeated_or_outdated_request_changes_nothing(payroll: Payroll, clock: C
     clock.advance(1)
     pause(payroll)
 
-    assert not payroll.admin.resume("consumer", "wages", expected_position=first.position, **BY)
+    assert not payroll.admin.resume("wages", expected_position=first.position, **BY)
     assert payroll.admin.status().cursors[0].is_paused
 
 

@@ -55,8 +55,8 @@ class Payouts:
     def act(self, *actions: str) -> None:
         admin = self.admin
         calls: dict[str, Callable[..., object]] = {
-            "pause": partial(admin.pause, "consumer", "payouts"),
-            "resume": partial(admin.resume, "consumer", "payouts"),
+            "pause": partial(admin.pause, "payouts"),
+            "resume": partial(admin.resume, "payouts"),
             "skip ann": partial(admin.skip_event, "payouts", 1),
             "skip bob": partial(admin.skip_event, "payouts", self.bob, force=True),
             "dismiss bob": partial(admin.dismiss_stream, "payouts", "bob"),
@@ -192,7 +192,7 @@ def test_consumers_that_were_created_or_deleted_since_the_backup_are_checked(pay
     payouts.back_up()
     for name in ("new", "gone"):
         payouts.j.recover(name, intents=lambda _: [], start="end")
-    payouts.admin.pause("consumer", "new", **BY)
+    payouts.admin.pause("new", **BY)
     payouts.admin.move_cursor("gone", None, **BY)
     payouts.act("dismiss bob", "delete")
     payouts.restore()

@@ -180,7 +180,7 @@ def test_later_only_the_older_events_of_a_healthy_consumer_count_as_catching_up(
         stack.callback(may_finish.set)
         wait_until(lambda: shop.j.record("slow") is not None)
         if is_paused:
-            Admin(shop.j).pause("consumer", "slow", **BY)
+            Admin(shop.j).pause("slow", **BY)
 
         assert health(shop) == expected
 

@@ -110,7 +110,7 @@ def test_timers_fire_beside_a_consumer_that_makes_no_progress(j: Journal, clock:
         if kind != "projection":
             gate.wait_until_entered()
         if kind == "paused":
-            admin_of(j).pause("consumer", "mail", **BY_ANN)
+            admin_of(j).pause("mail", **BY_ANN)
             gate.open()
         clock.advance(HOUR)
         wait_until(lambda: "expired" in events(j))

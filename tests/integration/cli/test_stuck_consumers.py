@@ -87,14 +87,14 @@ def test_pause_is_shown_and_ended_with_the_printed_command(receipts: Receipts, t
     with receipts.running() as j:
         wait_until_current(j)
         name = status_of(j).name
-        terminal.execute(["pause", str(receipts.location), "--reason", "wrong text", "--", "consumer", name], 0)
+        terminal.execute(["pause", str(receipts.location), "--reason", "wrong text", "--", name], 0)
 
         output = terminal.status(receipts, 0)
         assert "is paused" in output
         assert "wrong text" in output
         registry = CollectorRegistry()
         registry.register(JournalCollector(j))
-        labels = {"path": j.path, "kind": "consumer", "name": name}
+        labels = {"path": j.path, "name": name}
         assert registry.get_sample_value("journal_pause_age_seconds", labels) is not None
 
         terminal.paste(output, "resume")
@@ -194,18 +194,18 @@ def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_pa
         ("cursor receipts --delete", 2, "--reason"),
         ("cursor receipts --to=start --reason=x", 2, "not a position"),
         ("cursor receipts --delete --at=9 --reason=x", 2, "receipts"),
-        ("retry --consumer=receipts --dry-run", 2, "--dry-run needs --stream"),
-        ("retry 1 --all --consumer=receipts --reason=x", 2, "either a position or --all"),
-        ("retry --consumer=receipts --stream=orders --reason=x", 2, "--resend"),
-        ("retry --consumer=receipts --force --reason=x", 2, "--resend"),
-        ("retry --consumer=receipts --stream=orders --resend --reason=x", 1, "no given-up event"),
+        ("retry receipts --dry-run", 2, "--dry-run needs --stream"),
+        ("retry receipts 1 --all --reason=x", 2, "either a position or --all"),
+        ("retry receipts --stream=orders --reason=x", 2, "--resend"),
+        ("retry receipts --force --reason=x", 2, "--resend"),
+        ("retry receipts --stream=orders --resend --reason=x", 1, "no given-up event"),
         ("skip receipts --stream=orders --reason=x", 2, "with --dismiss"),
         ("skip receipts 1 --stream=orders --dismiss --reason=x", 2, "either a position"),
         ("skip receipts 1 --dry-run", 2, "needs --stream"),
         ("skip receipts --stream=orders --dismiss", 2, "--reason"),
         ("skip receipts --stream=orders --dismiss --reason=x", 1, "no waiting event"),
-        ("retry --consumer=receipts --reason=x", 1, "no failed event"),
-        ("retry 1 --consumer=receipts --reason=x", 1, "no failed or skipped event"),
+        ("retry receipts --reason=x", 1, "no failed event"),
+        ("retry receipts 1 --reason=x", 1, "no failed or skipped event"),
     ],
 )
 def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, exit_code: int, message: str) -> None:

@@ -20,7 +20,7 @@ RESOLVE = "resolve {} --all --failed --error AccountClosed --not-performed refus
 
 
 @pytest.mark.parametrize(
-    "commands", [[f"{RESOLVE} --resend"], [RESOLVE, "retry {} --all --consumer payouts"]], ids=["resend", "retry"]
+    "commands", [[f"{RESOLVE} --resend"], [RESOLVE, "retry {} payouts --all"]], ids=["resend", "retry"]
 )
 def test_cost_of_each_event_does_not_grow_with_the_group(
     new_postgres_url: Callable[[], str], counts: Counter[str], commands: list[str]

@@ -97,12 +97,10 @@ class Incident(Invoices):
             "target": "invoice-1",
             "files": "shop.log",
             "key": "invoice-1",
-            "kind": "consumer",
             "name": "collect",
             "stream": "orders",
             "position": self.event.position,
             "--accepted": '"ch-1"',
-            "--consumer": "receipts",
             "--error": "down",
             "--find": "TR-1",
             "--ignore-changes": "event",
@@ -124,7 +122,7 @@ class Incident(Invoices):
         """Cause the situation that a command is meant for."""
         if "--find" in wanted:
             self.j.effect("transfer", run=lambda: "TR-1")
-        if name in ("skip", "cursor") or "--consumer" in wanted:
+        if name in ("retry", "skip", "cursor"):
             self._fail_consumer()
             if wanted & {"--dismiss", "--resend"}:
                 self.admin.skip_event("receipts", self.values["position"], actor="ann", reason="blocked")
@@ -171,7 +169,7 @@ class Incident(Invoices):
                 self.values["target"] = "invoice-1"
             case "resume":
                 self.recover()
-                self.admin.pause("consumer", "collect", actor="ann", reason="outage")
+                self.admin.pause("collect", actor="ann", reason="outage")
             case "cancel-timer":
                 self.j.cron("reports", "nightly", "30 2 * * *", "UTC", name="nightly")
                 self.values |= {"stream": "reports", "timer": "nightly"}

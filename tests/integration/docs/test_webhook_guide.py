@@ -274,7 +274,7 @@ def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures
     four_days_ago = ManualClock(time.time_ns() - 4 * 86_400 * 10**9)
     with journal.open(JOURNAL, clock=four_days_ago) as j:
         j.recover("deliver", intents=lambda _: [], start="end")
-        Admin(j).pause("consumer", "deliver", actor="eve", reason="migration")
+        Admin(j).pause("deliver", actor="eve", reason="migration")
         for order in orders:
             append(j, "bob", order)
 
@@ -283,7 +283,7 @@ def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures
             wait_until(lambda: Admin(j).consumers()[0].is_running)
         assert "paused by eve" in read_status()
         assert not endpoints.keys["bob"]
-        assert cli.run("resume", JOURNAL, "consumer", "deliver", "--reason", "done").exit_code == 0
+        assert cli.run("resume", JOURNAL, "deliver", "--reason", "done").exit_code == 0
         wait_until(lambda: len(endpoints.keys["bob"]) >= 60)  # No delay of the guide is shorter than a second.
         endpoints.statuses["bob"] = HTTPStatus.OK
         wait_until(lambda: ("bob", orders[-1]) in endpoints.accepted)

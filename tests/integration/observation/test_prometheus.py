@@ -228,7 +228,7 @@ def test_metrics_show_an_incident(invoices: Invoices) -> None:
     invoices.duplicate("a")
     j, registry = invoices.j, CollectorRegistry()
     j.recover("mails", intents=lambda _: [], start="end")
-    invoices.admin.pause("consumer", "mails", **BY)
+    invoices.admin.pause("mails", **BY)
     registry.register(JournalCollector(j))
 
     def value(metric: str, /, **labels: str) -> float | None:
@@ -239,7 +239,7 @@ def test_metrics_show_an_incident(invoices: Invoices) -> None:
         return value("oldest_call_age_seconds")
 
     assert j.run_effect("slow", take_an_hour) == 3_600
-    assert value("pause_age_seconds", kind="consumer", name="mails") == 3_600
+    assert value("pause_age_seconds", name="mails") == 3_600
     assert value("known_duplicates") == 1
 
 

@@ -15,6 +15,10 @@ class Edit(NamedTuple):
 
 
 EDITS: dict[str, list[Edit]] = {
-    # Its report lists the jobs of `App`, of which these journals have none.
-    "v1.0.0rc6": [Edit("main.py", "admin.jobs(limit=200).jobs", "[]")],
+    "v1.0.0rc6": [
+        # Its report lists the jobs of `App`, of which these journals have none.
+        Edit("main.py", "admin.jobs(limit=200).jobs", "[]"),
+        Edit("blocked.py", 'pause("consumer", ', "pause("),
+        Edit("blocked.py", 'resume("consumer", ', "resume("),
+    ],
 }

@@ -16,7 +16,7 @@ HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=ale
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "consumer?name=fulfil"
-PAUSE = "pause?kind=consumer&name=fulfil"
+PAUSE = "pause?name=fulfil"
 ACTION_PATHS = (
     "effect",
     "effects",

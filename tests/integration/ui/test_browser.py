@@ -204,7 +204,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             if case == "skipped":
                 admin.skip_event(HOSTILE, event.position, **by)
         report_success_late(j, f"duplicate{HOSTILE}", json.dumps(f"late{HOSTILE}").encode())
-        admin.pause("consumer", HOSTILE, **by)
+        admin.pause(HOSTILE, **by)
         page.set_viewport_size({"width": 360, "height": 700})
         with mounted(j, HOSTILE, allow_writes=True) as client:
             hostile = quote(HOSTILE, safe="")

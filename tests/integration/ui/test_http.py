@@ -96,7 +96,7 @@ def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
     with mounted(orders, allow_writes=True) as client:
         for path in ("consumer", "effect", "effects?group=a&group=b", "effect?key=[", "effects?after={}"):
             assert client.get(path).status_code == 400, path
-        for path in ("consumer?name=x", "pause?kind=consumer&name=x", 'effect?key="x"', "x"):
+        for path in ("consumer?name=x", "pause?name=x", 'effect?key="x"', "x"):
             assert client.get(path).status_code == 404, path
         for path, action in ((POISON, "skip"), (LOST, "resend")):
             for change, code in [

@@ -19,7 +19,7 @@ from tests.support.operators import BY
 from tests.support.restored_payouts import RestoredPayouts
 
 FAILED = "effects?failed=1"
-PAUSE = "pause?kind=consumer&name=collect"
+PAUSE = "pause?name=collect"
 
 
 class Form:
@@ -88,12 +88,12 @@ def test_each_form_acts_once_and_only_for_its_own_writable_site(invoices: Invoic
 
 def test_old_page_does_not_end_a_later_pause(invoices: Invoices) -> None:
     invoices.fail("a")
-    invoices.admin.pause("consumer", "collect", **BY)
+    invoices.admin.pause("collect", **BY)
     with mounted(invoices.j, allow_writes=True) as client:
         resume = Form(client, PAUSE)
-        invoices.admin.resume("consumer", "collect", **BY)
+        invoices.admin.resume("collect", **BY)
         invoices.clock.advance(1)
-        invoices.admin.pause("consumer", "collect", **BY)
+        invoices.admin.pause("collect", **BY)
 
         assert resume.send().status_code == 409
     assert len(invoices.admin.status().pauses) == 1

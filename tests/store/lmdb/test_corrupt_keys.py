@@ -179,7 +179,7 @@ def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, st
         for number in range(cursors):
             j.save_cursor(f"cursor-{number}", 0)
         j.recover("mail", intents=mails, start="beginning")
-        Admin(j).pause("consumer", "mail", actor="eve", reason="wrong template")
+        Admin(j).pause("mail", actor="eve", reason="wrong template")
         j.append("orders", 1, op_id="1")
     rows = read_rows(tmp_path)
     # Owners have random IDs. Give the old one the highest, so that the next is inserted right beside the pause.

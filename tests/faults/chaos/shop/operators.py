@@ -48,14 +48,14 @@ class Operator:
         return bool(self.pauses) and self.pauses[-1].ended_at == math.inf
 
     def pause(self, journal: Journal) -> None:
-        Admin(journal).pause("consumer", shop.CURSOR, actor=ACTOR, reason="an incident")
+        Admin(journal).pause(shop.CURSOR, actor=ACTOR, reason="an incident")
         if not self.has_paused:
             self.pauses.append(Fault("pause", None, time.time()))
 
     def resume(self, journal: Journal) -> None:
         if self.has_paused:
             self.pauses[-1].ended_at = time.time()
-        Admin(journal).resume("consumer", shop.CURSOR, actor=ACTOR, reason="it is over")
+        Admin(journal).resume(shop.CURSOR, actor=ACTOR, reason="it is over")
 
     def resolve_uncertain(self, journal: Journal) -> None:
         for record in list(journal.effects(phase="uncertain")):
