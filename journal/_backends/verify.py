@@ -20,9 +20,9 @@ from journal._codec.keys import decode_key, key_text
 from journal._format import records
 from journal._format.chain import first_link, follows
 from journal._format.tables import (
-    ANSWERED_EVENTS,
     DEFERRED_EVENTS,
     FAILED_EVENTS,
+    RESOLVED_EVENTS,
     STREAM_RECORDS,
     TAG_COMPLETE,
     TAG_MARKS,
@@ -217,7 +217,7 @@ def _is_waiting_row(row: _store.Row) -> bool:
     """Return whether a row's key has one of the three kinds, a cursor's name, and the position of an earlier event."""
     name = row.key[len(FAILED_EVENTS) : -8]
     has_name = len(name) > 1 and name[0] == len(name) - 1
-    has_kind = row.key.startswith((DEFERRED_EVENTS, FAILED_EVENTS, ANSWERED_EVENTS))
+    has_kind = row.key.startswith((DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS))
     return has_kind and has_name and 0 < int.from_bytes(row.key[-8:]) <= row.position
 
 

@@ -14,7 +14,7 @@ from journal._consumers.events.source import log_line
 from journal._consumers.loop import RESTART, RETRY_DEFAULT, Restart, sleep
 from journal._consumers.progress import failures
 from journal._consumers.progress.shared_cursor import SharedCursor
-from journal._consumers.repairs import answers
+from journal._consumers.repairs import resolutions
 from journal._consumers.rounds import EffectRounds, Start
 from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, is_outage
 from journal._format.records import ActionRow
@@ -148,7 +148,7 @@ class _Recovery(EffectRounds):
 
     def _next_event(self, reader: _store.Reader) -> Committed | None:
         stream = self._cursor.stream
-        resends = answers.readable_envelopes(reader, stream, sorted(self.actions.index.queued))
+        resends = resolutions.readable_envelopes(reader, stream, sorted(self.actions.index.queued))
         after = surviving_cursor(reader, self._cursor.position, reader.head())
         return next(resends, None) or Scan(reader, stream, after).first()
 

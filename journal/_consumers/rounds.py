@@ -21,7 +21,7 @@ from journal._consumers.progress.lag import check_beginning, has_had_events
 from journal._consumers.progress.positions import WalkPositions
 from journal._consumers.progress.shared_cursor import SharedCursor
 from journal._consumers.recover import with_cursor
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._consumers.repairs.known_actions import RETRY_CRASHES_MAX, KnownActions
 from journal._core.requests import Context, Log, Read, RoundAbortedError, Steps, is_outage
 from journal._core.validation import check_choice
@@ -126,7 +126,7 @@ class EffectRounds:
             return None
         position, last = found
         if last.action != "retry":
-            return answers.held_stop(last) if self._may_have_followers() else None
+            return resolutions.held_stop(last) if self._may_have_followers() else None
         ending = yield from self._retry_skipped(position, last)
         if ending is None and self._options.must_stop():
             return Stop(position, last.stream or "", last.op_id or "", None, "timeout")
@@ -214,7 +214,7 @@ class EffectRounds:
 
     def _find_unfinished(self, position: int, reader: _store.Reader) -> bytes | None:
         keys = self._retried.read(self._cursor.stream, position, reader.head(), reader).get(position, [])
-        return answers.find_unfinished(reader, self._cursor.name, position, keys)
+        return resolutions.find_unfinished(reader, self._cursor.name, position, keys)
 
     def _attempt(self, position: int, due: ActionRow) -> Steps[tuple[bool, Stop | None]]:
         """Run one event. Return whether all its effects have settled without a refusal, and any stop."""

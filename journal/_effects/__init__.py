@@ -3,13 +3,13 @@
 An effect's state is its last record, a `StoredEffectEvent` in the log. Each record links to the one before it, so the
 records of a key form its history. These index tables of `journal._store` point to the records:
 
-    OPEN           the last record of each key whose intent has no outcome (intent or released)
-    EFFECTS        the last record of every other key (accepted, uncertain, failed or cleared)
-    PRUNED         the tombstone that replaces an accepted effect or a step after `prune_effects`
-    PHASES         the failed, uncertain and cleared keys of `EFFECTS`, so that they can be listed quickly
-    UNRESOLVED     the failed and uncertain keys that are neither permanent nor resolved, and failed compensations
-    LATE_OUTCOMES  outcomes that arrived after another record had ended their intent
-    STEPS          the `StepRecord` of each step; steps have no intent and no history
+    OPEN                the last record of each key whose intent has no outcome (intent or released)
+    EFFECTS             the last record of every other key (accepted, uncertain, failed or cleared)
+    PRUNED              the tombstone that replaces an accepted effect or a step after `prune_effects`
+    PHASES              the failed, uncertain and cleared keys of `EFFECTS`, so that they can be listed quickly
+    UNRESOLVED          the failed and uncertain keys that are neither permanent nor resolved, and failed compensations
+    LATE_OUTCOMES       outcomes that arrived after another record had ended their intent
+    STEPS               the `StepRecord` of each step; steps have no intent and no history
 
 A key has a row in at most one of `OPEN`, `EFFECTS` and `PRUNED`. Every write is guarded by the position of that row, or
 by the absence of all three, so only one of two concurrent writers succeeds.
@@ -34,16 +34,16 @@ may still have succeeded. So the refused attempt is only released, and the looku
 
 Start reading at `protocol`. It uses these modules:
 
-    options   validates the options, for every way to declare an effect
-    calls     a call's arguments and its progress
-    intents   records the intent
-    evidence  decides what an exception proves
-    outcomes  records a success or a failure
-    lookups   asks the provider about an attempt that has no outcome
-    refusals  finds an earlier `permanent` exception, which changes what a lookup's answer means
-    handlers  decides whether a permanent failure goes to the intent's `on_permanent_failure`
-    endings   ends an attempt whose outcome is unknown or cannot be recorded
-    ledger    defines the allowed transitions, and builds their writes
+    options             validates the options, for every way to declare an effect
+    calls               a call's arguments and its progress
+    intents             records the intent
+    evidence            decides what an exception proves
+    outcomes            records a success or a failure
+    lookups             asks the provider about an attempt that has no outcome
+    permanent_failures  finds an earlier `permanent` exception, which changes what a lookup's answer means
+    handlers            decides whether a permanent failure goes to the intent's `on_permanent_failure`
+    endings             ends an attempt whose outcome is unknown or cannot be recorded
+    ledger              defines the allowed transitions, and builds their writes
 
 `restore` keeps effects from running twice after a restore has lost their records.
 

@@ -144,7 +144,7 @@ class EffectCall(msgspec.Struct):
         """Return whether the provider would ignore a duplicate of the attempts up to `entry`, and one may follow."""
         if self.guarantee is AT_MOST_ONCE:
             return False
-        has_final_answer = ledger.has_succeeded(entry) or ledger.is_unconfirmed_refusal(entry)
+        has_final_answer = ledger.has_succeeded(entry) or ledger.is_unconfirmed_failure(entry)
         if has_final_answer:
             return False
         window = self.options.window

@@ -196,9 +196,9 @@ def end_intent(progress: Progress, phase: Phase, reason: _Reason, error: BaseExc
 
 def with_unrecorded_release(call: EffectCall, state: State) -> State:
     """Return the release that `end_intent` failed to commit after `state`, or else `state`."""
-    event = call.ctx.unrecorded.get(call.encoded_key)
-    if event is not None and event.previous == state.position:
-        return Row(state.key, state.position, event)
+    entry = call.ctx.unrecorded.get(call.encoded_key)
+    if entry is not None and entry.previous == state.position:
+        return Row(state.key, state.position, entry)
     call.ctx.unrecorded.pop(call.encoded_key, None)
     return state
 

@@ -8,12 +8,12 @@ from typing import Literal
 from journal._support.marks import AFTER_ACTION, CALLER_REFUSED, UNSENT, has_mark, is_misuse, is_nested
 from journal.errors import JournalError, NotPerformed, RetryAfter
 
-Refusal = Literal["permanent", "not-performed"]
+FailureKind = Literal["permanent", "not-performed"]
 
 
 def classify(
     error: Exception, *, permanent: tuple[type[Exception], ...], not_performed: tuple[type[Exception], ...]
-) -> Refusal | None:
+) -> FailureKind | None:
     """Return the kind of refusal if an exception from an effect's function proves that the attempt did nothing."""
     if is_nested(error):
         return None

@@ -72,10 +72,10 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
 def _is_unreported(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None, unsent: Unsent) -> bool:
     """Return whether a record tells how an attempt has ended, and the history lacks it."""
     intent, ending = unsent
-    events = [row.record for row in read_events(reader, state)] if state else []
+    entries = [row.record for row in read_events(reader, state)] if state else []
     # If a withdrawn intent was never committed, its number may belong to another attempt, which did run.
-    is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in events)
-    is_recorded = any(event == replace(ending, previous=event.previous) for event in events)
+    is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in entries)
+    is_recorded = any(entry == replace(ending, previous=entry.previous) for entry in entries)
     return is_outcome and not is_recorded and not any(reader.get(_store.index_keys(_as_late(ending))))
 
 
@@ -101,5 +101,5 @@ def _is_lost(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None,
     """Return whether `intent` is missing from the log, and the effect appears new or failed and so could run again."""
     if state is not None and is_handled(state.record):
         return False
-    events = read_events(reader, state) if state else []
-    return phase_of(state) in ("none", "failed") and all(row.record != intent for row in events)
+    entries = read_events(reader, state) if state else []
+    return phase_of(state) in ("none", "failed") and all(row.record != intent for row in entries)

@@ -28,7 +28,7 @@ SETTLED: Final = (records.ACCEPTED, records.UNCERTAIN)
 NOT_STARTED: Final = "not-started"
 """The reason of a `failed` record whose intent was withdrawn before it ran."""
 
-REFUSED: Final = "refused"
+PERMANENT_FAILURE: Final = "refused"
 """The reason of a refusal that proves nothing about an earlier attempt, and of an uncertain outcome after one."""
 
 UNCONFIRMED: Final = "refusal-unconfirmed"
@@ -104,8 +104,8 @@ def restart(
     check_transition(last.phase, first.phase, first.guarantee, None)
     if last.phase is records.CLEARED:
         return msgspec.structs.replace(first, previous=position)
-    was_refused = last.via is records.VIA_RUN and not may_have_happened(last)
-    is_forgotten = was_refused and 0 < window <= first.at - last.at
+    is_permanent_failure = last.via is records.VIA_RUN and not may_have_happened(last)
+    is_forgotten = is_permanent_failure and 0 < window <= first.at - last.at
     return msgspec.structs.replace(
         first,
         previous=position,
@@ -271,7 +271,11 @@ def is_found_after_refusal(entry: records.StoredEffectEvent) -> bool:
 
 def needs_operator(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect is uncertain in a way that no `on_uncertain` may pass."""
-    return entry.via is records.VIA_RECONCILE and entry.reason in (REFUSED, "found-after-refusal", "acknowledged-lost")
+    return entry.via is records.VIA_RECONCILE and entry.reason in (
+        PERMANENT_FAILURE,
+        "found-after-refusal",
+        "acknowledged-lost",
+    )
 
 
 def is_logged_success(entry: records.StoredEffectEvent) -> bool:
@@ -284,7 +288,7 @@ def has_succeeded(entry: records.StoredEffectEvent) -> bool:
     return entry.phase is records.RELEASED and entry.reason == "proof-rejected"
 
 
-def is_unconfirmed_refusal(entry: records.StoredEffectEvent) -> bool:
+def is_unconfirmed_failure(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect was refused for good, but its lookup has yet to rule out an earlier success."""
     return entry.phase is records.RELEASED and entry.reason == UNCONFIRMED
 
@@ -343,20 +347,20 @@ def record_of(state: State | None) -> EffectRecord | None:
     """Return the public form of a state, or `None` if the key is new."""
     if state is None or state.record.phase is records.CLEARED:
         return None
-    event = event_of(state)
+    entry = event_of(state)
     return EffectRecord(
-        key=event.key,
-        guarantee=event.guarantee,
+        key=entry.key,
+        guarantee=entry.guarantee,
         phase=_PUBLIC_PHASES[state.record.phase],
-        attempts=event.attempt,
+        attempts=entry.attempt,
         first_at=state.record.first_at,
-        last_at=event.at,
-        proof=event.proof,
-        via=event.via,
-        reason=event.reason,
-        error=event.error,
-        owner=event.owner,
-        position=event.position,
+        last_at=entry.at,
+        proof=entry.proof,
+        via=entry.via,
+        reason=entry.reason,
+        error=entry.error,
+        owner=entry.owner,
+        position=entry.position,
     )
 
 

@@ -21,13 +21,13 @@ from journal._core.requests import (
     Steps,
 )
 from journal._core.validation import describe_mistake
-from journal._effects import handlers, intents, ledger, refusals
+from journal._effects import handlers, intents, ledger, permanent_failures
 from journal._effects.after_restore import logged_effects, lost_attempts
 from journal._effects.after_restore.rules import DOUBTS, Doubt
 from journal._effects.calls import Progress
 from journal._effects.evidence import is_negative_answer
 from journal._effects.ledger import OUTCOME, State, advance, follow, record_of
-from journal._effects.reading import has_lost_success, was_refused
+from journal._effects.reading import had_permanent_failure, has_lost_success
 from journal._format.records import (
     ACCEPTED,
     FAILED,
@@ -88,18 +88,18 @@ def look_up(
     call = progress.call
     attempt = state
     asks_about_lost_attempt = suspicion is not None and not ledger.is_open(state)
-    lost_refusal = suspicion.probe.failure if suspicion and refusals.is_logged_as_unconfirmed(call) else None
-    if attempt is None or asks_about_lost_attempt or lost_refusal is not None:
+    lost_failure = suspicion.probe.failure if suspicion and permanent_failures.is_logged_as_unconfirmed(call) else None
+    if attempt is None or asks_about_lost_attempt or lost_failure is not None:
         attempt = Row(b"", PRECEDING, intents.new_event(progress, state))
     lookup = _Lookup(
         progress=progress, state=state, attempt=attempt, owner=owner, asked_at=call.ctx.now(), suspicion=suspicion
     )
     if logged_effects.is_acknowledged(call.logged):  # No answer of the lookup would change this.
         return (yield from _record(lookup, _doubted(lookup, "acknowledged-lost")))
-    if lost_refusal is not None:
+    if lost_failure is not None:
         # Record the refusal again. The caller reads it, and continues as if the journal had never been restored.
-        refused = follow(attempt, RELEASED, lookup.asked_at, reason=ledger.UNCONFIRMED, error=lost_refusal)
-        yield from _record(lookup, refused)
+        unconfirmed = follow(attempt, RELEASED, lookup.asked_at, reason=ledger.UNCONFIRMED, error=lost_failure)
+        yield from _record(lookup, unconfirmed)
         return None
     if call.intent.reconcile is None:
         return (yield from _not_found(lookup, None))
@@ -156,9 +156,11 @@ def _found(lookup: _Lookup, answer: Any) -> Steps[State | None]:
     except ValueRejectedError as error:
         advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
         return (yield from _stay_open(lookup, "proof-rejected", error, advice=advice))
-    refusal = yield from refusals.read_latest(lookup.progress, lookup.attempt.record)
-    if refusal is not None:  # The lookup may have found the refused request itself.
-        outcome = msgspec.structs.replace(outcome, phase=UNCERTAIN, reason=ledger.REFUSED, error=refusal.error)
+    permanent_failure = yield from permanent_failures.read_latest(lookup.progress, lookup.attempt.record)
+    if permanent_failure is not None:  # The lookup may have found the refused request itself.
+        outcome = msgspec.structs.replace(
+            outcome, phase=UNCERTAIN, reason=ledger.PERMANENT_FAILURE, error=permanent_failure.error
+        )
     elif (suspicion := lookup.suspicion) and suspicion.probe.if_found:
         outcome = _doubted(lookup, suspicion.probe.if_found, outcome.proof)
     return (yield from _record(lookup, outcome))
@@ -166,8 +168,8 @@ def _found(lookup: _Lookup, answer: Any) -> Steps[State | None]:
 
 def _doubted(lookup: _Lookup, doubt: Doubt, proof: bytes | None = None) -> StoredEffectEvent:
     now = lookup.progress.call.ctx.now()
-    logged_refusal = lookup.suspicion.probe.failure if lookup.suspicion else ""
-    error = logged_refusal or DOUBTS[doubt]
+    logged_failure = lookup.suspicion.probe.failure if lookup.suspicion else ""
+    error = logged_failure or DOUBTS[doubt]
     return follow(lookup.attempt, UNCERTAIN, now, VIA_RECONCILE, proof=proof, reason=doubt, error=error)
 
 
@@ -191,7 +193,7 @@ def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]
     if action == "run" and (yield from _has_logged_success(progress)):
         return (yield from _record(lookup, _doubted(lookup, "success-denied")))
     match action:
-        case "run" if ledger.is_unconfirmed_refusal(attempt.record):
+        case "run" if ledger.is_unconfirmed_failure(attempt.record):
             kind = handlers.failure_reason(progress.call)
             failed = follow(attempt, FAILED, ctx.now(), VIA_RUN, reason=kind, error=attempt.record.error)
             yield from _record(lookup, failed)
@@ -233,7 +235,7 @@ def _needs_grace(lookup: _Lookup, denial: Exception | None) -> bool:
     if denial is not None or lookup.progress.call.ctx.uncertain_after_grace:
         return True
     if lookup.suspicion is None:
-        return ledger.is_unconfirmed_refusal(lookup.attempt.record)
+        return ledger.is_unconfirmed_failure(lookup.attempt.record)
     probe = lookup.suspicion.probe
     return probe.if_unknown is None and not probe.failure
 
@@ -244,8 +246,8 @@ def _record_uncertain(lookup: _Lookup) -> Steps[State | None]:
     cause = None
     reason = None
     # `attempt` may be a `RELEASED` record whose commit failed, so the history starts at `last_seen`.
-    if call.guarantee is IDEMPOTENT and (yield from Read(partial(was_refused, state=progress.last_seen))):
-        reason = ledger.REFUSED
+    if call.guarantee is IDEMPOTENT and (yield from Read(partial(had_permanent_failure, state=progress.last_seen))):
+        reason = ledger.PERMANENT_FAILURE
         cause = attempt.record.error
     outcome = follow(attempt, UNCERTAIN, call.ctx.now(), VIA_RECONCILE, reason=reason, error=cause)
     return (yield from _record(lookup, outcome))
@@ -257,7 +259,7 @@ def _not_found_by_probe(
     call = lookup.progress.call
     probe = suspicion.probe
     if probe.failure:
-        is_in_doubt = denial is None and refusals.is_logged_in_doubt(call, lookup.state)
+        is_in_doubt = denial is None and permanent_failures.is_logged_in_doubt(call, lookup.state)
         failed = follow(
             lookup.attempt,
             FAILED,

@@ -72,22 +72,22 @@ def record_success(progress: Progress, started: State, value: Any) -> Steps[Stat
 def record_failure(progress: Progress, started: State, error: Exception) -> Steps[State]:
     """Record an exception from `run`, and raise. Return only if another process has settled the effect meanwhile."""
     call = progress.call
-    refusal = classify(error, permanent=call.options.permanent, not_performed=call.options.not_performed)
-    did_nothing = refusal is not None
+    failure_kind = classify(error, permanent=call.options.permanent, not_performed=call.options.not_performed)
+    did_nothing = failure_kind is not None
     if not did_nothing and call.guarantee is AT_MOST_ONCE:  # Recording a failure would let it run again.
         return (yield from endings.release(progress, started, "run-failed", error))
 
-    reason: str = refusal or "run-failed"
+    reason: str = failure_kind or "run-failed"
     try:
         if (yield from _may_hide_success(call, started, reason, error)):
-            reason = ledger.REFUSED
+            reason = ledger.PERMANENT_FAILURE
     except Exception as read_error:  # noqa: BLE001 - chained
         return (yield from endings.after_failed_commit(progress, started, None, read_error))
 
     may_have_happened = started.record.may_have_happened or not did_nothing
     is_permanent = reason == "permanent"
-    can_check_refusal = is_permanent and may_have_happened and call.intent.reconcile is not None
-    if can_check_refusal:  # It may be the answer to a second request, after the first one has succeeded.
+    can_check_failure = is_permanent and may_have_happened and call.intent.reconcile is not None
+    if can_check_failure:  # It may be the answer to a second request, after the first one has succeeded.
         return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error))
     if is_permanent and may_have_happened and call.has_handler:  # The next call records it as uncertain.
         return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error, _CANNOT_CONFIRM))
@@ -119,11 +119,11 @@ def record_failure(progress: Progress, started: State, error: Exception) -> Step
 
 
 def _may_hide_success(call: EffectCall, started: State, reason: str, error: Exception) -> Steps[bool]:
-    """Return whether a failure must be recorded as `REFUSED`, so that no caller compensates for the effect."""
+    """Return whether a failure must be recorded as `PERMANENT_FAILURE`, so that nobody compensates for the effect."""
     if not started.record.may_have_happened:
         return False
-    is_listed_refusal = reason != "run-failed" and isinstance(error, call.options.permanent)
-    if is_listed_refusal and has_mark(error, INCONCLUSIVE):
+    is_listed_as_permanent = reason != "run-failed" and isinstance(error, call.options.permanent)
+    if is_listed_as_permanent and has_mark(error, INCONCLUSIVE):
         return True
     if not call.ctx.store.is_restored:
         return False

@@ -17,14 +17,14 @@ from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefi
 from journal._core.rows import all_rows, get_all
 from journal._core.validation import check_limit
 from journal._effects.ledger import (
-    REFUSED,
+    PERMANENT_FAILURE,
     REPEATS_SUCCESS,
     UNCONFIRMED,
     event_of,
     is_handled,
     is_open,
     is_permanent,
-    is_unconfirmed_refusal,
+    is_unconfirmed_failure,
     phase_prefix,
     read_state,
     record_of,
@@ -100,20 +100,22 @@ def read_events(reader: _store.Reader, state: _store.Row[StoredEffectEvent]) -> 
     return rows
 
 
-def was_refused(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> bool:
+def had_permanent_failure(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> bool:
     """Return whether an effect is open, and has been refused since an attempt that may have happened."""
     reasons = _reasons_while_open(reader, state)
-    return REFUSED in reasons or UNCONFIRMED in reasons
+    return PERMANENT_FAILURE in reasons or UNCONFIRMED in reasons
 
 
-def last_refusal(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> StoredEffectEvent | None:
+def last_permanent_failure(
+    reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None
+) -> StoredEffectEvent | None:
     """Return the last record of a `permanent` exception since the key was new, even if an operator has overruled it."""
     if state is None:
         return None
     for row in read_events(reader, state):
         if row.record.phase is CLEARED:
             break
-        if is_permanent(row.record) or is_unconfirmed_refusal(row.record):
+        if is_permanent(row.record) or is_unconfirmed_failure(row.record):
             return row.record
     return None
 

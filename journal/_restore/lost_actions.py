@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from journal._audit.log_reader import Line
 from journal._consumers.progress import deferred
-from journal._consumers.repairs.cursor_actions import is_answer, read_actions
+from journal._consumers.repairs.cursor_actions import is_resolution, read_actions
 from journal._format.records import ActionRow, CursorRow, TimerRow
 from journal._log import cursors
 from journal._restore.log_coverage import LostPositions
@@ -173,7 +173,7 @@ class LostActions:
         if logged.action == "dismiss":
             return later.action != "skip"  # A resend of all skipped events would include this one.
         if logged.action == "retry" and later.action == "skip":
-            return not is_answer(later)  # The answer was repeated without its resend.
+            return not is_resolution(later)  # The answer was repeated without its resend.
         if logged.action == "move" and later.position is not None:
             # Repeated events have new positions, so a lost target can only be compared with the end of the backup.
             survivor = self._lost.survivor_before(logged.line.position)

@@ -7,7 +7,7 @@ from typing import Final
 
 from journal import _store as store
 from journal._consumers.progress.deferred import has_passed
-from journal._consumers.repairs.answers import is_event_wanted
+from journal._consumers.repairs.resolutions import is_event_wanted
 from journal._effects import ledger
 from journal._effects.duplicates import read_duplicates
 from journal._effects.reading import checked_record, effect_key_of

@@ -183,9 +183,9 @@ class Holds:
                 return None
             if ledger.is_failed_compensation(entry):
                 return dependents.FAILED_COMPENSATION if is_wanted else None
-            is_given_up = self.options.past_refusals and entry.at <= self.cutoff
+            is_dismissed = self.options.past_refusals and entry.at <= self.cutoff
             advice = "was refused; resend or dismiss it, or pass past_refusals=True to give it up after the period"
-            return advice if is_wanted and not is_given_up else None
+            return advice if is_wanted and not is_dismissed else None
         if ledger.may_have_happened(entry):
             return "is open; recover or resolve it"
         return "has failed; retry or dismiss its event, or compact the stream" if is_wanted else None

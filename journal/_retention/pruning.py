@@ -129,13 +129,13 @@ def _decide_prune(
         is_duplicated = isinstance(state.record, StoredEffectEvent) and state.record.key in duplicated
         if has_changed or is_duplicated:
             continue
-        events: list[_Prunable] = [state]
+        effect_rows: list[_Prunable] = [state]
         if isinstance(state.record, StoredEffectEvent):
-            late = [event for event in late_events if event.record.key == state.record.key]
-            events = [*effect_reading.read_events(reader, state)]
-            events += [version for event in late for version in read_versions(reader, event)]
-            rows += [(key, None) for event in late for key in _store.index_keys(event.record)]
-        rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
+            late = [effect_row for effect_row in late_events if effect_row.record.key == state.record.key]
+            effect_rows = [*effect_reading.read_events(reader, state)]
+            effect_rows += [version for effect_row in late for version in read_versions(reader, effect_row)]
+            rows += [(key, None) for effect_row in late for key in _store.index_keys(effect_row.record)]
+        rewrites |= {effect_row.position: PrunedRecord(effect_row.position, at) for effect_row in effect_rows}
         has_succeeded = isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED
         if has_succeeded:  # Keep a digest of its key, so that it does not run again.
             guarantee = getattr(state.record, "guarantee", None)

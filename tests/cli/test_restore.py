@@ -190,7 +190,7 @@ def deny_payout(j: Journal, *, resend: bool = False) -> None:
     Admin(j).resolve("payout", journal.NotPerformed("checked"), resend=resend, **SIGNED)
 
 
-def lost_answers() -> list[str]:
+def lost_resolutions() -> list[str]:
     lines = run_json(*CONFIRM, "--logs", LOG, "--dry-run")
     return [line["outcome"] for line in lines if line.get("lost") == "answer"]
 
@@ -201,12 +201,12 @@ def test_answer_whose_retry_has_paid_is_not_listed(live: Journal) -> None:
     deny_payout(live)
     attempt_payout(live)
 
-    assert lost_answers() == []
+    assert lost_resolutions() == []
 
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
         attempt_payout(j)
-    assert lost_answers() == []
+    assert lost_resolutions() == []
     assert "SUCCEEDED" in run("resolve", "copy", "payout", "--not-performed", "--reason", "x", "--dry-run").output
 
 
@@ -219,7 +219,7 @@ def test_resend_is_listed_only_if_it_is_still_owed(live: Journal, error: Excepti
     deny_payout(live, resend=True)
     attempt_payout(live, error)
 
-    assert bool(lost_answers()) == is_listed
+    assert bool(lost_resolutions()) == is_listed
 
 
 def test_answer_is_listed_until_it_is_repeated(live: Journal) -> None:
@@ -230,10 +230,10 @@ def test_answer_is_listed_until_it_is_repeated(live: Journal) -> None:
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
         attempt_payout(j)
-    assert lost_answers() == ["not-performed"]
+    assert lost_resolutions() == ["not-performed"]
 
     run_json("resolve", "copy", "payout", "--not-performed", "--reason", "checked")
-    assert lost_answers() == []
+    assert lost_resolutions() == []
 
 
 def test_answer_is_not_listed_after_an_attempt_since_the_restore(live: Journal) -> None:
@@ -245,7 +245,7 @@ def test_answer_is_not_listed_after_an_attempt_since_the_restore(live: Journal) 
         j.confirm_restored(without_logs=True)
         attempt_payout(j, TimeoutError())
 
-    assert lost_answers() == []
+    assert lost_resolutions() == []
 
 
 def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Journal) -> None:

@@ -45,8 +45,8 @@ class Consumer:
             backoff = Backoff(self.now + delay, previous.failures + 1 if previous else 1, is_in_doubt)
             self.scheduler.fail(self.running.pop(position), backoff, self.now, retry_after)
 
-    def postpone(self, position: int) -> None:
-        self.scheduler.postpone(self.running.pop(position), self.now)
+    def mark_unkeyed(self, position: int) -> None:
+        self.scheduler.mark_unkeyed(self.running.pop(position), self.now)
 
     def restart_behind(self, *failures: int) -> None:
         """Add an event that is due for each count of failures, in a group of its own."""
@@ -99,7 +99,7 @@ def test_failure_defers_its_group_and_keeps_the_cursor_before_it() -> None:
     assert (scheduler.changed_deferrals, scheduler.changed_failures) == ({2, 3, 5}, {2})
     assert consumer.sleep() == HOUR
     assert consumer.start() == [2]
-    assert consumer.running[2].event is None
+    assert consumer.running[2].work is None
 
 
 def test_slow_event_is_deferred_only_if_later_ones_have_settled() -> None:
@@ -126,7 +126,7 @@ def test_reading_pauses_at_too_many_groups(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_reading_pauses_while_the_window_is_full_or_no_worker_is_free(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 2)
+    monkeypatch.setattr("recovery.scheduling.window.EVENTS_PER_WORKER", 2)
     consumer = Consumer(2)
     consumer.add("ann", "bob")
     consumer.start()
@@ -360,14 +360,14 @@ def test_no_new_event_starts_at_the_bound_but_retries_do() -> None:
 
     assert consumer.start() == [7]
     consumer.fail(7, is_in_doubt=True)
-    assert (consumer.start(), consumer.scheduler.summary().is_at_bound) == ([], True)
+    assert (consumer.start(), consumer.scheduler.summary().is_at_limit) == ([], True)
     assert consumer.sleep() == HOUR
     consumer.settle(*consumer.start())
     assert consumer.start() == [8, 3]
 
 
 def test_events_in_doubt_beyond_the_window_are_reached_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 2)
+    monkeypatch.setattr("recovery.scheduling.window.EVENTS_PER_WORKER", 2)
     consumer = Consumer(2)
     for position in range(11, 15):
         consumer.scheduler.set_backoff(position, Backoff(0, 1, is_in_doubt=True))
@@ -472,7 +472,7 @@ def test_isolated_event_runs_alone() -> None:
     consumer.start()
     consumer.add("cat")
 
-    consumer.scheduler.isolate(consumer.running[2])
+    consumer.scheduler.run_exclusively(consumer.running[2])
     assert consumer.start() == []
     consumer.settle(1)
     assert consumer.start() == [2]
@@ -500,12 +500,12 @@ def test_postponed_event_loses_its_failure_and_is_saved_only_beside_deferred_eve
     consumer = Consumer(4)
     consumer.add("ann", UNORDERED)
     consumer.start()
-    consumer.postpone(2)
+    consumer.mark_unkeyed(2)
     assert not consumer.scheduler.is_deferred(2)
 
     consumer.add(UNORDERED)
     consumer.fail(*consumer.start(), delay=0)
-    consumer.postpone(*consumer.start())
+    consumer.mark_unkeyed(*consumer.start())
 
     assert consumer.scheduler.backoff(3) is None
 
@@ -514,10 +514,10 @@ def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() ->
     consumer = Consumer(4)
     consumer.add("ann", UNORDERED)
     consumer.start()
-    consumer.postpone(2)
+    consumer.mark_unkeyed(2)
     consumer.fail(1)
     consumer.add(UNORDERED)
-    consumer.postpone(*consumer.start())
+    consumer.mark_unkeyed(*consumer.start())
     assert consumer.scheduler.read_through == 3
 
     pauses = []
@@ -525,7 +525,7 @@ def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() ->
         pauses.append(consumer.sleep())
         for position in (2, 3):
             assert consumer.start() == [position]
-            consumer.postpone(position)
+            consumer.mark_unkeyed(position)
         assert consumer.start() == []
     assert pauses == [1, 2, 4]
 
@@ -549,7 +549,7 @@ class AnyHistory(RuleBasedStateMachine):
         self.scheduler = self.consumer.scheduler
         self.keys: dict[int, Hashable] = {}
         self.unsettled: set[int] = set()
-        self.postponed: set[int] = set()
+        self.unkeyed: set[int] = set()
         self.doubts: set[int] = set()
         self.rows: set[int] = set()
 
@@ -599,7 +599,7 @@ class AnyHistory(RuleBasedStateMachine):
                 self.start()
 
     def start(self) -> None:
-        for _ in range(len(self.postponed) + 2):  # A sweep can take one pass for each postponed event.
+        for _ in range(len(self.unkeyed) + 2):  # A sweep can take one pass for each unkeyed event.
             self.take_turns()
             if self.scheduler.next_due() > self.consumer.now:
                 return
@@ -609,8 +609,8 @@ class AnyHistory(RuleBasedStateMachine):
         consumer = self.consumer
         while turn := self.scheduler.take(consumer.now):
             position, key = turn.position, self.keys[turn.position]
-            self.postponed.discard(position)
-            earlier = [self.keys[each] for each in self.unsettled - self.postponed if each < position]
+            self.unkeyed.discard(position)
+            earlier = [self.keys[each] for each in self.unsettled - self.unkeyed if each < position]
             assert position in self.unsettled - consumer.running.keys()
             assert UNORDERED not in earlier
             assert key is None or key not in earlier + [self.keys[each] for each in consumer.running]
@@ -633,8 +633,8 @@ class AnyHistory(RuleBasedStateMachine):
                 self.doubts.add(position)
             consumer.fail(position, delay=10, is_in_doubt=position in self.doubts)
         elif is_unordered and position > min(self.unsettled):
-            consumer.postpone(position)
-            self.postponed.add(position)
+            consumer.mark_unkeyed(position)
+            self.unkeyed.add(position)
         else:
             if not consumer.running[position].is_outdated:
                 self.unsettled.remove(position)

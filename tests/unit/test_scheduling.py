@@ -1,7 +1,7 @@
 """The window and the groups, which need no journal."""
 
 from recovery.scheduling.groups import Groups
-from recovery.scheduling.window import OPERATIONS_PER_WORKER, Window
+from recovery.scheduling.window import EVENTS_PER_WORKER, Window
 
 MEGABYTE = 1024 * 1024
 
@@ -27,7 +27,7 @@ def test_cursor_passes_only_the_prefix_that_was_removed() -> None:
 def test_removed_events_take_room_until_the_cursor_passes_them() -> None:
     window: Window[str] = Window(0, concurrency=2)
     window.add(1)
-    for position in range(2, 2 * OPERATIONS_PER_WORKER + 1):
+    for position in range(2, 2 * EVENTS_PER_WORKER + 1):
         assert not window.is_full()
         window.add(position)
         window.remove(position)

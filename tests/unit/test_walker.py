@@ -8,7 +8,7 @@ from typing import NamedTuple, Self, TypeVar
 
 from recovery import Intent, Settled
 from recovery.requests import Steps
-from recovery.source import EffectEnding, Operation, Unsettled, WalkOptions
+from recovery.source import EffectEnding, Unsettled, WalkOptions, Work
 from recovery.walker import Walker
 
 T = TypeVar("T")
@@ -54,23 +54,23 @@ class FakeSource:
     pages: list[list[Order]]
     calls: list[str] = field(default_factory=list)
 
-    def read_page(self) -> Steps[list[Operation[Order, FakeEffect]]]:
+    def read_page(self) -> Steps[list[Work[Order, FakeEffect]]]:
         page = self.pages.pop(0) if self.pages else []
-        return done([Operation(order) for order in page])
+        return done([Work(order) for order in page])
 
-    def prepare(self, intent: Intent, operation: Operation[Order, FakeEffect]) -> FakeEffect:
+    def prepare(self, intent: Intent, work: Work[Order, FakeEffect]) -> FakeEffect:
         return FakeEffect(intent, str(intent.key).encode(), self.calls)
 
     def prefetch(self, effects: list[FakeEffect]) -> Steps[None]:
         return done(None)
 
-    def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
+    def find_orphan(self, work: Work[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
     def passes_logged(self, committed: object) -> bool:
         return False
 
-    def note_last(self, operation: Operation[Order, FakeEffect]) -> None:
+    def note_last(self, work: Work[Order, FakeEffect]) -> None:
         pass
 
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:

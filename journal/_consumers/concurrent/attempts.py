@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._consumers.concurrent.feed import EventScheduler
-from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.progress import deferred, delays, failures
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.repairs.known_actions import KnownActions
@@ -52,9 +52,9 @@ class Attempts:
         self._stuck = Positions()  # It may include events that have settled since.
         self._unconfirmed = Positions()  # the events with a stored failure that may no longer wait
 
-    def fail(self, turn: Turn[ConsumerEvent], operation: ConsumerEvent, cause: Stop | Exception) -> Steps[None]:
+    def fail(self, turn: Turn[ConsumerWork], work: ConsumerWork, cause: Stop | Exception) -> Steps[None]:
         """End a turn with a failure, and choose the time of the next attempt."""
-        ctx, event = self._ctx, operation.committed
+        ctx, event = self._ctx, work.committed
         failures.report(ctx, self._cursor.name, cause)
         if isinstance(cause, Stop):
             cause = failures.with_retry_after(ctx, cause)
@@ -62,7 +62,7 @@ class Attempts:
         failure, seconds = failures.next_failure(ctx, previous.failure, cause, self._retry)
         is_in_doubt = previous.is_in_doubt  # An attempt that has not reached the effect changes nothing.
         if failure.key is not None:
-            is_in_doubt = yield from Read(partial(_is_in_doubt, operation.effects, failure.key, failure.reason))
+            is_in_doubt = yield from Read(partial(_is_in_doubt, work.effects, failure.key, failure.reason))
         row = self._unsaved[turn.position] = FailedRow(failure, is_in_doubt=is_in_doubt)
         now = ctx.monotonic()
         backoff = self._backoff(turn.position, row, now + seconds)
@@ -74,7 +74,7 @@ class Attempts:
             line.fields.update(position=event.position, stream=event.stream, op_id=event.op_id)
             self._lines.append(line)
 
-    def hold(self, turn: Turn[ConsumerEvent], stop: Stop) -> Steps[None]:
+    def hold(self, turn: Turn[ConsumerWork], stop: Stop) -> Steps[None]:
         """End a turn without an attempt. The event then blocks its group until the next call of `wake`."""
         failure, _ = failures.next_failure(self._ctx, ConsumerFailure(0, is_stuck=True), stop, self._retry)
         is_in_doubt = failure.key is not None and (yield from Read(partial(_is_in_doubt, [], failure.key, None)))

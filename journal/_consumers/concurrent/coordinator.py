@@ -126,26 +126,26 @@ class Coordinator:
         if turn is None:
             self._feed.raise_read_error()
             return has_read
-        if event := (yield from self._turns.begin(turn)):
-            yield from self._run(event)
+        if running := (yield from self._turns.begin(turn)):
+            yield from self._run(running)
         return True
 
-    def _run(self, event: RunningEvent) -> Steps[None]:
+    def _run(self, running: RunningEvent) -> Steps[None]:
         """Call `intents`, and give the effects to a worker if there are any."""
-        operation = event.operation
-        if (yield from self._settler.plan(operation)):
+        work = running.work
+        if (yield from self._settler.plan(work)):
             try:
-                yield from self._workers.start(event.turn.position, event, self._settler.run(operation))
+                yield from self._workers.start(running.turn.position, running, self._settler.run(work))
             except RuntimeError as error:  # No thread could start.
-                operation.failure = error
+                work.failure = error
             else:
                 return
-        yield from self._end(event)
+        yield from self._end(running)
 
-    def _end(self, event: RunningEvent) -> Steps[None]:
-        yield from self._settler.count(event.operation)
+    def _end(self, running: RunningEvent) -> Steps[None]:
+        yield from self._settler.count(running.work)
         if not self._has_failed:
-            yield from self._turns.end(event)
+            yield from self._turns.end(running)
             self._saver.note_progress()
 
     def _save(self) -> Steps[None]:

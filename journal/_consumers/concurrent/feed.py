@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 from journal import _store
 from journal._consumers.events.concurrent_source import ConcurrentSource
-from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.progress.positions import next_cursor
 from journal._consumers.repairs.known_actions import KnownActions
@@ -22,7 +22,7 @@ from recovery import Settled
 from recovery.scheduling.scheduler import UNORDERED, Scheduler
 from recovery.settler import Settler
 
-EventScheduler: TypeAlias = Scheduler[ConsumerEvent]
+EventScheduler: TypeAlias = Scheduler[ConsumerWork]
 EventSettler: TypeAlias = Settler[Committed, ConsumerEffect]
 
 _SEARCH_SECONDS: Final = 0.02
@@ -47,7 +47,7 @@ class Feed:
         self._settler = settler
         self._scheduler = scheduler
         self._actions = actions
-        self._page: deque[ConsumerEvent] = deque()
+        self._page: deque[ConsumerWork] = deque()
         self._has_added_all = True  # of the last search
         self._next_skip: int | None = None  # the event before which that search has ended
         self._search_at = 0.0
@@ -76,9 +76,9 @@ class Feed:
                 return True
         if not self._page:
             return (yield from self._end_search())
-        operation = self._page.popleft()
-        key = yield from self.find_key(operation)
-        self._scheduler.add(operation.committed.position, key, operation, operation.size_bytes)
+        work = self._page.popleft()
+        key = yield from self.find_key(work)
+        self._scheduler.add(work.committed.position, key, work, work.size_bytes)
         return True
 
     def raise_read_error(self) -> None:
@@ -93,9 +93,9 @@ class Feed:
         missing = [each for each in positions if each <= scheduler.last_added and not scheduler.is_unsettled(each)]
         for start in range(0, len(missing), _store.PAGE_RECORDS):
             read = partial(self._source.read_at, missing[start : start + _store.PAGE_RECORDS])
-            for operation in (yield from Read(read, is_long=True)):
-                key = yield from self.find_key(operation)
-                scheduler.add_deferred(operation.committed.position, key)
+            for work in (yield from Read(read, is_long=True)):
+                key = yield from self.find_key(work)
+                scheduler.add_deferred(work.committed.position, key)
 
     def add_retries(self, positions: Iterable[int]) -> Steps[None]:
         """Act like `add_again` for those of some skipped events whose retry is queued, or holds up their group."""
@@ -106,21 +106,21 @@ class Feed:
             for position in sorted(retries, reverse=True):  # This leaves the earliest at the front.
                 self._scheduler.expedite(position)
 
-    def read_again(self, position: int) -> Steps[ConsumerEvent | None]:
+    def read_again(self, position: int) -> Steps[ConsumerWork | None]:
         """Read an event in its turn. Return `None` if it was erased or its stream was reset."""
-        operation = yield from Read(partial(self._source.read_in_turn, position), is_long=True)
-        if operation is None:
+        work = yield from Read(partial(self._source.read_in_turn, position), is_long=True)
+        if work is None:
             yield from self.check_not_compacted()
-        return operation
+        return work
 
     def check_not_compacted(self) -> Steps[None]:
         """Raise if a compaction has passed the cursor. Only an erasure may take a deferred event away silently."""
         yield from Read(partial(check_not_compacted, stream=self._cursor.stream, cursor=self._cursor.row.cursor))
 
-    def find_key(self, operation: ConsumerEvent) -> Steps[Hashable]:
+    def find_key(self, work: ConsumerWork) -> Steps[Hashable]:
         """Return the key of an event's group."""
-        yield from self._settler.find_ordering_key(operation)
-        return operation.ordering_key if operation.order_error is None else UNORDERED
+        yield from self._settler.find_ordering_key(work)
+        return work.ordering_key if work.order_error is None else UNORDERED
 
     def _has_room(self) -> bool:
         if self._error is not None or not self._scheduler.has_room():
@@ -142,8 +142,8 @@ class Feed:
         except InvalidOperationError as error:  # That event fails in its own turn.
             if error.position is None:
                 raise
-            if operation := (yield from self.read_again(error.position)):
-                self._page.append(operation)
+            if work := (yield from self.read_again(error.position)):
+                self._page.append(work)
             self._search_after(error.position)
 
     def _end_search(self) -> Steps[bool]:

@@ -20,7 +20,7 @@ from journal._consumers.repairs import cursor_actions
 from journal._consumers.repairs.known_actions import KnownActions
 from journal._core.requests import CursorLostError, Read, Steps
 from journal._format.records import ActionRow, CursorRow
-from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS
+from journal._format.tables import DEFERRED_EVENTS, RESOLVED_EVENTS
 
 
 class Operators(msgspec.Struct, frozen=True):
@@ -76,14 +76,14 @@ class Operators(msgspec.Struct, frozen=True):
 
     def _follow(self, positions: list[int]) -> Steps[None]:
         """Give some events another turn at once, and also those that have had an answer."""
-        read = partial(deferred.read_positions, kind=ANSWERED_EVENTS, name=self.cursor.name)
-        answered = yield from Read(lambda store: list(read(store)), is_long=True)
-        self.saver.delete_answers(answered)
-        yield from self.feed.add_again(answered)  # It may have settled since the last save.
-        for position in positions + answered:
+        read = partial(deferred.read_positions, kind=RESOLVED_EVENTS, name=self.cursor.name)
+        resolved = yield from Read(lambda store: list(read(store)), is_long=True)
+        self.saver.delete_resolutions(resolved)
+        yield from self.feed.add_again(resolved)  # It may have settled since the last save.
+        for position in positions + resolved:
             self.scheduler.mark_outdated(position)
             self.saver.drop_result(position)
-        yield from self.attempts.wake(positions + answered)
+        yield from self.attempts.wake(positions + resolved)
         yield from self.attempts.adopt_retry_after()
         self.attempts.forget_missing()
         if self.saver.has_changes():  # `resolve` decides by the stored delay whether an answer wakes an event.

@@ -22,7 +22,7 @@ from journal._consumers.repairs.known_actions import KnownActions
 from journal._core.requests import IDLE_POLL_SECONDS, Context, Read, Steps
 from journal._format.packing import encode
 from journal._format.records import ActionRow, CursorRow, WaitingCounts
-from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS
+from journal._format.tables import DEFERRED_EVENTS, RESOLVED_EVENTS
 from journal._log.cursors import next_revision
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05
@@ -47,7 +47,7 @@ class Saver:
         self._attempts = attempts
         self._actions = actions
         self._results: dict[int, ActionRow] = {}
-        self._answers: set[int] = set()
+        self._resolutions: set[int] = set()
         self._leftovers: list[int] = []
         self._is_urgent = False
         self._saved_at = ctx.monotonic()  # A check of the row counts as a save.
@@ -65,9 +65,9 @@ class Saver:
         """Undo `add_result`, because an operator has acted on the event again."""
         self._results.pop(position, None)
 
-    def delete_answers(self, positions: Iterable[int]) -> None:
-        """Delete some rows of `ANSWERED_EVENTS` with the next save."""
-        self._answers.update(positions)
+    def delete_resolutions(self, positions: Iterable[int]) -> None:
+        """Delete some rows of `RESOLVED_EVENTS` with the next save."""
+        self._resolutions.update(positions)
 
     def delete_leftovers(self, positions: Iterable[int]) -> None:
         """Delete some rows of `DEFERRED_EVENTS` with the next saves, unless their events are deferred by then."""
@@ -79,7 +79,7 @@ class Saver:
 
     def has_changes(self) -> bool:
         """Return whether `save` would write anything."""
-        return self._has_progressed() or bool(self._scheduler.changed_failures or self._answers or self._leftovers)
+        return self._has_progressed() or bool(self._scheduler.changed_failures or self._resolutions or self._leftovers)
 
     def is_due(self) -> bool:
         """Return whether to save now, although there is other work."""
@@ -113,7 +113,7 @@ class Saver:
             yield from Read(cursor.check_unchanged)
         self._scheduler.mark_saved()
         self._results.clear()
-        self._answers.clear()
+        self._resolutions.clear()
         del self._leftovers[: deferred.ROWS_PER_COMMIT]
         self._is_urgent = False
         self._saved_at = self._ctx.monotonic()
@@ -152,7 +152,7 @@ class Saver:
         for position in self._scheduler.changed_deferrals.union(self._leftovers[: deferred.ROWS_PER_COMMIT]):
             value = b"" if self._scheduler.is_deferred(position) else None
             rows.append((deferred.row_key(DEFERRED_EVENTS, name, position), value))
-        rows += [(deferred.row_key(ANSWERED_EVENTS, name, position), None) for position in self._answers]
+        rows += [(deferred.row_key(RESOLVED_EVENTS, name, position), None) for position in self._resolutions]
         for number, result in enumerate(self._results.values(), self._actions.index.count):
             rows.append((cursor_actions.action_key(name, number), encode(result)))
         return rows

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from journal import _store
-from journal._consumers.events.effect_calls import ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerWork
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import ConsumerEffects, RetriedEffects, keys_of
-from journal._consumers.repairs import answers
+from journal._consumers.repairs import resolutions
 from journal._core import requests
 from journal._log.hooks import Hooks
 from journal.errors import InvalidOperationError
 from journal.values import Committed
-from recovery.source import Operation, WalkOptions
+from recovery.source import WalkOptions, Work
 
 
 class ConcurrentSource(JournalSource):
-    """Each event must get its `Operation.fence` before it starts."""
+    """Each event must get its `Work.fence` before it starts."""
 
     def __init__(self, ctx: requests.Context, hooks: Hooks, options: WalkOptions[Committed], consumer: str) -> None:
         super().__init__(ctx, hooks, options, ConsumerEffects(ctx, options.on_orphaned, consumer), consumer=consumer)
@@ -36,24 +36,24 @@ class ConcurrentSource(JournalSource):
         """Add the events after `position`, up to `through`. `check` is a read that shares the round trip."""
         yield from self._search(self.position, through, check)
 
-    def read_at(self, positions: list[int], reader: _store.Reader) -> list[ConsumerEvent]:
+    def read_at(self, positions: list[int], reader: _store.Reader) -> list[ConsumerWork]:
         """Return the events at some positions, unless they are gone. One that cannot be decoded has a `failure`."""
-        operations: list[ConsumerEvent] = []
-        for envelope in answers.readable_envelopes(reader, self._options.stream, positions):
+        work_items: list[ConsumerWork] = []
+        for envelope in resolutions.readable_envelopes(reader, self._options.stream, positions):
             try:
-                operations.append(Operation(self._hooks.schema.decode_operation(envelope)))
+                work_items.append(Work(self._hooks.schema.decode_operation(envelope)))
             except InvalidOperationError as error:
-                operations.append(Operation(envelope, failure=error))
-        return operations
+                work_items.append(Work(envelope, failure=error))
+        return work_items
 
-    def read_in_turn(self, position: int, reader: _store.Reader) -> ConsumerEvent | None:
+    def read_in_turn(self, position: int, reader: _store.Reader) -> ConsumerWork | None:
         """Act like `read_at` for an event that is about to start, which also needs its unfinished effects."""
         if self._ctx.store.is_restored:  # The last search may be older than the confirmation.
             self._restore = _store.read_restored(reader)
         found = self.read_at([position], reader)
         if not found:
             return None
-        operation = found[0]
+        work = found[0]
         keys = self._retried.read(self._options.stream, position, reader.head(), reader)
-        operation.unfinished = keys_of(operation.committed, keys)
-        return operation
+        work.unfinished = keys_of(work.committed, keys)
+        return work

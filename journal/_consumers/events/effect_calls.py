@@ -16,7 +16,7 @@ from journal._format import records
 from journal.values import Committed, EffectRecord
 from recovery import Intent
 from recovery.intents import StopReason
-from recovery.source import EffectEnding, Operation, Unsettled
+from recovery.source import EffectEnding, Unsettled, Work
 
 _STOP_REASONS: Final[dict[type, StopReason]] = {
     errors.EffectFailedError: "failed",
@@ -97,7 +97,7 @@ class ConsumerEffect(msgspec.Struct):
         return endings.withdraw(self.progress)
 
 
-ConsumerEvent = Operation[Committed, ConsumerEffect]
+ConsumerWork = Work[Committed, ConsumerEffect]
 
 
 def _is_permanent(record: object) -> bool:

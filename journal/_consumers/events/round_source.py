@@ -11,12 +11,12 @@ from functools import partial
 from itertools import islice
 
 from journal import _store
-from journal._consumers.events.effect_calls import ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerWork
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import UnfinishedEffects
 from journal._consumers.progress import deferred, delays
 from journal._consumers.progress.cursor_rows import CursorView
-from journal._consumers.repairs import answers
+from journal._consumers.repairs import resolutions
 from journal._core import requests
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log.hooks import Hooks
@@ -41,31 +41,31 @@ class CursorSource(JournalSource):
         super().__init__(ctx, hooks, options, unfinished, consumer=cursor.name, fence=fence)
         self._cursor = cursor
 
-    def _next_operations(self) -> list[ConsumerEvent]:
+    def _next_work(self) -> list[ConsumerWork]:
         """Make each event stop whose `RetryAfter` has not ended."""
-        operations = super()._next_operations()
+        work_items = super()._next_work()
         store, row = self._ctx.store, self._cursor.row
-        if not operations or row.read_through is None:
-            return operations
-        span = (operations[0].committed.position - 1, self.last_read)
+        if not work_items or row.read_through is None:
+            return work_items
+        span = (work_items[0].committed.position - 1, self.last_read)
         failures = [
             (position, each.failure) for position, each in deferred.read_failures(store, self._consumer, row, *span)
         ]
         if row.failure is not None:
             failures.append((row.failure.position, row.failure))
-        by_position = {operation.committed.position: operation for operation in operations}
+        by_position = {work.committed.position: work for work in work_items}
         for position, failure in failures:
-            operation = by_position.get(position)
-            if operation is not None and operation.failure is None:
-                operation.failure = delays.read_stop(store, operation.committed, failure, self._ctx.now())
-        return operations
+            work = by_position.get(position)
+            if work is not None and work.failure is None:
+                work.failure = delays.read_stop(store, work.committed, failure, self._ctx.now())
+        return work_items
 
 
 class RoundSource(CursorSource):
     """Reads the events that the consumer has not passed, and advances the cursor."""
 
-    def note_last(self, operation: ConsumerEvent) -> None:
-        operation.effects[-1].progress.companion = partial(self._cursor.save_with, operation.committed.position)
+    def note_last(self, work: ConsumerWork) -> None:
+        work.effects[-1].progress.companion = partial(self._cursor.save_with, work.committed.position)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
         if not is_last:  # The consumer takes the last cursor from the result of the walk.
@@ -89,5 +89,5 @@ class RoundSource(CursorSource):
             self._cursor.check(store)  # Otherwise the rows may have become void, and some may be gone.
             if not page:
                 return
-            for envelope in answers.readable_envelopes(store, self._options.stream, page):
+            for envelope in resolutions.readable_envelopes(store, self._options.stream, page):
                 yield [self._hooks.schema.decode_operation(envelope)]

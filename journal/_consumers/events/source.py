@@ -10,7 +10,7 @@ from typing import Final
 
 from journal import _store, errors
 from journal._consumers.events import declarations
-from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.events.unfinished_effects import UnfinishedEffects, keys_of
 from journal._consumers.progress import failures
 from journal._consumers.progress.positions import WalkPositions, next_cursor
@@ -29,7 +29,7 @@ from journal._timers import polling
 from journal.values import Committed, Cursor
 from recovery import Intent, Settled, Stop
 from recovery.intents import MASKED_TEXT
-from recovery.source import Operation, WalkOptions
+from recovery.source import WalkOptions, Work
 
 _PROGRESS_SECONDS: Final = 0.1
 """The shortest time between two calls of `progress`."""
@@ -142,13 +142,13 @@ class JournalSource:
         yield log_line(settled, self._consumer)
         return settled
 
-    def read_page(self) -> requests.Steps[list[ConsumerEvent]]:
+    def read_page(self) -> requests.Steps[list[ConsumerWork]]:
         try:
-            return (yield from requests.Read(lambda _: self._next_operations(), is_long=True))
+            return (yield from requests.Read(lambda _: self._next_work(), is_long=True))
         except errors.InvalidCursorError:  # A failover has lost the rest. The next recovery continues after the gap.
             return []
 
-    def _next_operations(self) -> list[ConsumerEvent]:
+    def _next_work(self) -> list[ConsumerWork]:
         page = next(self._pages, [])
         if not page:
             return []
@@ -156,17 +156,17 @@ class JournalSource:
         if self._unfinished_keys is None:
             first = page[0].position
             self._unfinished_keys = self._unfinished.read(self._options.stream, first, self.head, self._reader)
-        operations = []
+        work_items = []
         for event in page:
-            operation: ConsumerEvent = Operation(
+            work: ConsumerWork = Work(
                 event,
                 unfinished=keys_of(event, self._unfinished_keys),
                 # An event that may have crashed the process runs alone, so the earlier ones must have ended too.
                 blocks_walk=event.position <= self._unfinished.last_suspect,
                 size_bytes=self._scan.largest_event_bytes,
             )
-            operations.append(operation)
-        return operations
+            work_items.append(work)
+        return work_items
 
     def _read_pages(self, cursor: int, through: int, limit: int) -> Iterator[list[Committed]]:
         """Yield the events. Only a pass that reaches its end shows that no event follows the last one."""
@@ -174,17 +174,17 @@ class JournalSource:
         if self._options.limit is None:
             self._read_through = through
 
-    def prepare(self, intent: Intent, operation: ConsumerEvent) -> ConsumerEffect:
-        committed = operation.committed
+    def prepare(self, intent: Intent, work: ConsumerWork) -> ConsumerEffect:
+        committed = work.committed
         position = committed.position
         call = new_call(self._ctx, intent, options_of(intent), position)
         call.consumer = self._consumer
-        call.fence = operation.fence or self._fence
+        call.fence = work.fence or self._fence
         call.event = committed
         call.event_key = _store.identity_key(committed.stream, committed.epoch, committed.op_id)
         call.on_missing_event = _raise_unless_lost
         call.is_undeclared = declarations.is_undeclared(intent)
-        if operation.handled_keys:
+        if work.handled_keys:
             call.is_compensation = True
         call.trace_ids = trace_ids(committed.metadata)
         return ConsumerEffect(intent, call.encoded_key, Progress(call, must_stop=self._options.must_stop))
@@ -206,13 +206,13 @@ class JournalSource:
             else:  # The effect protocol decides, and also reports a mismatch.
                 effect.progress.last_seen = row
 
-    def find_orphan(self, operation: ConsumerEvent) -> requests.Steps[errors.Key | None]:
-        return self._unfinished.find_orphan(operation)
+    def find_orphan(self, work: ConsumerWork) -> requests.Steps[errors.Key | None]:
+        return self._unfinished.find_orphan(work)
 
     def passes_logged(self, committed: Committed) -> bool:
         return self._restore is not None and committed.position <= self._restore.passes_logged_through
 
-    def note_last(self, operation: ConsumerEvent) -> None:
+    def note_last(self, work: ConsumerWork) -> None:
         """Do nothing, because the caller keeps the cursor."""
 
     def log_dropped(self, effect: ConsumerEffect) -> requests.Steps[None]:

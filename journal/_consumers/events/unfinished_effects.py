@@ -21,7 +21,7 @@ from typing import Final
 from journal import _store, errors
 from journal._codec.keys import decode_key, encode_key
 from journal._consumers.events.crashes import is_suspect
-from journal._consumers.events.effect_calls import ConsumerEvent
+from journal._consumers.events.effect_calls import ConsumerWork
 from journal._consumers.progress.ownership import live_owner
 from journal._core import requests
 from journal._effects import ledger, protocol
@@ -66,10 +66,10 @@ class UnfinishedEffects:
             _add_key(keys, entry)
         return keys
 
-    def find_orphan(self, operation: ConsumerEvent) -> requests.Steps[errors.Key | None]:
+    def find_orphan(self, work: ConsumerWork) -> requests.Steps[errors.Key | None]:
         """Return the key of the event's first orphan, or `None`."""
-        returned = {effect.encoded_key for effect in operation.effects}
-        for key in sorted(set(operation.unfinished) - returned):
+        returned = {effect.encoded_key for effect in work.effects}
+        for key in sorted(set(work.unfinished) - returned):
             with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
                 # The effect may have finished since the walk started.
                 state = yield from requests.Read(partial(ledger.read_state, encoded_key=key))
@@ -227,8 +227,8 @@ def _search_log(stream: str | None, first: int, head: int, reader: _store.Reader
     if not is_complete or not is_cheaper:
         return None
     # An effect that has an event's position follows it in the log. One that has its ID in the key may precede it.
-    events = [row for row in recent if isinstance(row.record, records.StoredEffectEvent)]
-    latest = {row.record.key: row for row in events if row.record.phase is not records.LATE}
+    effect_rows = [row for row in recent if isinstance(row.record, records.StoredEffectEvent)]
+    latest = {row.record.key: row for row in effect_rows if row.record.phase is not records.LATE}
     scans = [partial(named_after, each, table) for each in operations for table in _UNFINISHED_TABLES]
     return chain(latest.values(), *_store.read_together(reader, *scans))
 

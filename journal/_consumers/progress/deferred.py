@@ -4,7 +4,7 @@ A consumer with several workers sets `CursorRow.read_through`, and commits rows 
 
     DEFERRED_EVENTS  an event that has not settled. Any other one up to `read_through` has.
     FAILED_EVENTS    the count, the cause and the delay of an event that has failed
-    ANSWERED_EVENTS  an event whose effect was resolved. `resolve` writes it, and the consumer deletes it.
+    RESOLVED_EVENTS  an event whose effect was resolved. `resolve` writes it, and the consumer deletes it.
 
 The rows name no group, because `ordered_by` can change. The consumer computes the groups again when it starts.
 A rewind and `save_cursor` drop `read_through`. The rows are then *void*, and all events after the cursor are read
@@ -24,7 +24,7 @@ from journal._core.requests import Read, Steps
 from journal._core.rows import get_all
 from journal._format.packing import name_key
 from journal._format.records import CursorRow, FailedRow
-from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS
+from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
 from journal._log import cursors
 from journal._log.reading import Scan
 
@@ -96,7 +96,7 @@ def settled_through(reader: _store.Reader, name: str, row: CursorRow, cursor: in
 
 def delete_void_rows(name: str) -> Steps[None]:
     """Delete the rows of a cursor that has no `read_through`, or that no longer exists."""
-    prefixes = [kind + name_key(name) for kind in (DEFERRED_EVENTS, FAILED_EVENTS, ANSWERED_EVENTS)]
+    prefixes = [kind + name_key(name) for kind in (DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS)]
     ranges = [(prefix, _store.prefix_end(prefix)) for prefix in prefixes]
 
     def read_keys(reader: _store.Reader) -> list[bytes]:

@@ -4,5 +4,5 @@ The actions themselves are in `journal.admin`, and in `journal._operator` for `r
 
     cursor_actions  the numbered rows of skip, retry, dismiss and move, in the table `CURSOR_ACTIONS`
     known_actions   a running consumer's view of those rows
-    answers         wakes a consumer, or lists its event as skipped, when one of its effects is resolved
+    resolutions     wakes a consumer, or lists its event as skipped, when one of its effects is resolved
 """

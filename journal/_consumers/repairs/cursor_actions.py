@@ -37,7 +37,7 @@ from journal.values.admin import CursorAction
 Change = tuple[*tuple[ActionRow, ...], CursorRow | None]
 """One or more actions, and the cursor's new row or `None` to delete it."""
 
-ANSWERED: Final = "its effect was resolved"
+RESOLVED: Final = "its effect was resolved"
 """The reason of an action of `resolve`. The operator's words are only in the effect's record, for `erase_effect`."""
 
 _LISTED_MAX: Final = 1_000
@@ -192,14 +192,14 @@ def is_dismissed(reader: _store.Reader, name: str, position: int, indexes: Index
     return last is not None and last.action == "dismiss"
 
 
-def is_answer(action: ActionRow | CursorAction) -> bool:
+def is_resolution(action: ActionRow | CursorAction) -> bool:
     """Return whether `resolve` has recorded an action. Only the stored reason shows that, so its text cannot change."""
-    return action.reason == ANSWERED
+    return action.reason == RESOLVED
 
 
 def needs_operator(last: CursorAction) -> bool:
     """Return whether an operator has begun to repair a skipped event, and nothing will finish the repair."""
-    return last.action == "failed" or (last.action == "skip" and is_answer(last))
+    return last.action == "failed" or (last.action == "skip" and is_resolution(last))
 
 
 def first_skip(reader: _store.Reader, name: str, stream: str) -> int | None:

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from journal import _store
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Context
 from journal._format.records import ActionRow
 
@@ -70,7 +70,7 @@ class KnownActions:
         for position in sorted(positions):
             last = cursor_actions.read_lasts(reader, self._name, [position], current).get(position)
             # Without a last action, the event was deleted or erased, or another call has run it.
-            if last is None or not (last.action == "retry" or answers.blocks_retries(reader, last)):
+            if last is None or not (last.action == "retry" or resolutions.blocks_retries(reader, last)):
                 self._drop(position)
             elif self._stream in (None, last.stream):
                 yield position, last

@@ -124,10 +124,10 @@ def _was_repeated(reader: _store.Reader, state: ledger.State, effect: LoggedEffe
     return not any(_allows_repeat(row.record) for row in read_events(reader, state) if row.position > effect.position)
 
 
-def _allows_repeat(event: StoredEffectEvent) -> bool:
+def _allows_repeat(entry: StoredEffectEvent) -> bool:
     """Return whether a record shows that any further run is deliberate. After "result-lost", one needs a `resolve`."""
     reasons = ("result-lost", "success-denied", "acknowledged-lost", ledger.REPEATS_SUCCESS)
-    return event.phase is CLEARED or event.reason in reasons
+    return entry.phase is CLEARED or entry.reason in reasons
 
 
 def _unreported_success(reader: _store.Reader, state: ledger.State) -> list[StoredEffectEvent]:
@@ -143,14 +143,14 @@ def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
 
 def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
     """Return whether an effect was accepted or attempted after its logged attempt. Refused attempts do not count."""
-    events = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
-    if effect.failure and any(map(ledger.is_permanent, events)):  # The failure has been recorded again.
+    entries = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
+    if effect.failure and any(map(ledger.is_permanent, entries)):  # The failure has been recorded again.
         return True
-    if any(event.reason == "acknowledged-lost" for event in events):  # Its intent may be in the backup.
+    if any(entry.reason == "acknowledged-lost" for entry in entries):  # Its intent may be in the backup.
         return True
-    was_decided = any(event.phase is CLEARED or event.via is VIA_RESOLVE for event in events)
-    was_only_refused = not was_decided and not ledger.may_have_happened(state.record)
-    return not was_only_refused and any(event.phase in (INTENT, ACCEPTED) for event in events)
+    was_decided = any(entry.phase is CLEARED or entry.via is VIA_RESOLVE for entry in entries)
+    has_only_failed = not was_decided and not ledger.may_have_happened(state.record)
+    return not has_only_failed and any(entry.phase in (INTENT, ACCEPTED) for entry in entries)
 
 
 def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
@@ -164,11 +164,11 @@ def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
     if earlier.position == later.position:
         failure = failure or earlier.failure
         acknowledgement = stored.acknowledgement or logged.acknowledgement
-    is_refusal = outcome == "not-performed" and not later.is_overruled
+    is_not_performed = outcome == "not-performed" and not later.is_overruled
     is_retry = outcome == "started" and not later.is_overruled
-    if earlier.outcome == "succeeded" and (is_refusal or is_retry):
+    if earlier.outcome == "succeeded" and (is_not_performed or is_retry):
         outcome = earlier.outcome
-    stays_open = earlier.may_have_happened and is_refusal and not failure
+    stays_open = earlier.may_have_happened and is_not_performed and not failure
     return replace(
         later,
         outcome=outcome,

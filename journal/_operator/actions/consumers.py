@@ -13,7 +13,7 @@ from journal import _store
 from journal._codec.keys import decode_key
 from journal._consumers.events.unfinished_effects import named_after
 from journal._consumers.progress import deferred, ownership
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_bool, check_choice, check_int
 from journal._effects import ledger
@@ -49,9 +49,9 @@ def retry(
             return replace(action, position=skipped), row  # Without a stream, this does not count as a skipped event.
         if last is None or _has_changed(listed, last):
             return None
-        if refused := answers.find_refused(reader, skipped, [last.key]):
+        if failed_key := resolutions.find_permanent_failure(reader, skipped, [last.key]):
             raise ValueError(
-                f"effect {decode_key(refused)!r} was refused, so a retry would not send it; "
+                f"effect {decode_key(failed_key)!r} was refused, so a retry would not send it; "
                 "resolve it as not performed, as `journal show` describes"
             )
         return replace(action, position=last.position, stream=last.stream, op_id=last.op_id, key=last.key), row
@@ -112,7 +112,7 @@ def dismiss(
         if _has_changed(listed, last):
             return None
         if last is not None:
-            _check_answered(reader, last)
+            _check_resolved(reader, last)
             done = replace(action, stream=last.stream, op_id=last.op_id, key=last.key)
             return None if last.action == "dismiss" else (done, row)
         # A dismissed event can be retried. For one that was handled, that would run any intent with a new key.
@@ -120,7 +120,7 @@ def dismiss(
             return None
         # A running consumer passes a refusal before it saves its cursor.
         is_passed = deferred.has_passed(reader, name, row, position) or ledger.is_permanent(failed.record)
-        event = answers.readable_event(reader, row, position)
+        event = resolutions.readable_event(reader, row, position)
         if event is None or not is_passed:
             return None
         return replace(action, stream=event.stream, op_id=event.op_id, key=failed.record.key), row
@@ -128,12 +128,12 @@ def dismiss(
     return (yield from cursor_actions.commit(name, choose, None, ctx.action_indexes)) > 0
 
 
-def _check_answered(reader: _store.Reader, last: ActionRow) -> None:
+def _check_resolved(reader: _store.Reader, last: ActionRow) -> None:
     """Raise if an event's retry has reached an effect whose outcome an operator has yet to check."""
     if last.action not in ("failed", "retry") or not last.key:  # A retry stays queued if its process is killed.
         return
     record = ledger.record_of(ledger.read_effect(reader, last.key))
-    if record is not None and answers.is_unanswered(record):
+    if record is not None and resolutions.needs_resolution(record):
         raise ValueError(
             f"cannot dismiss the event at position {last.position}, because its effect {record.key!r} may have "
             "happened; check the provider, and resolve the effect first"
@@ -166,7 +166,7 @@ def _failure_candidates(name: str, position: int, reader: _store.Reader) -> Iter
     """Yield the records that are likely to have an event's failure, and only then all failures."""
     if not 0 < position <= reader.head():
         return
-    if event := answers.readable_event(reader, require_cursor(reader, name), position):
+    if event := resolutions.readable_event(reader, require_cursor(reader, name), position):
         yield from named_after(event, ledger.phase_prefix(FAILED), reader)
         yield from reader.read_log(position, _store.PAGE_RECORDS)
         yield from ledger.scan_phases(reader, FAILED)
@@ -284,7 +284,7 @@ def _preview(name: str, row: CursorRow, to: object, store: _store.Store) -> Curs
     past = cursor_actions.read_actions(store, name)
     passed = cursor_actions.read_passed(store, past)
     after, through = sorted((target, row.cursor))
-    count = given_up = len(cursor_actions.read_skipped(store, past)) if to is None else 0
+    count = dismissed = len(cursor_actions.read_skipped(store, past)) if to is None else 0
     unhandled, oldest_at = 0, None
     for event in chain.from_iterable(reading.Scan(store, row.stream, after, through=through).remaining(through)):
         has_settled = target > row.cursor and deferred.has_passed(store, name, row, event.position)
@@ -298,7 +298,7 @@ def _preview(name: str, row: CursorRow, to: object, store: _store.Store) -> Curs
         events=count,
         unhandled=unhandled,
         oldest_at=oldest_at,
-        skipped=given_up,
+        skipped=dismissed,
         resends=len(_unread_resends(store, name, row, target) - passed.keys()),
     )
 
@@ -311,8 +311,8 @@ def _unread_resends(reader: _store.Reader, name: str, row: CursorRow, through: i
     if through <= row.cursor:
         return set()
     failed = (state.record for state in _store.checked(ledger.scan_phases(reader, FAILED)))
-    answered = (each for each in failed if each.via is VIA_RESOLVE)
-    positions = {each.event_position for each in answered if each.consumer == name and each.event_position <= through}
+    resolved = (each for each in failed if each.via is VIA_RESOLVE)
+    positions = {each.event_position for each in resolved if each.consumer == name and each.event_position <= through}
     return deferred.unpassed(reader, name, row, positions)
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import ValueRejectedError
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Acquire, Context, Read, Steps
 from journal._core.rows import combine
 from journal._core.validation import check_bool, check_int, check_reason
@@ -168,7 +168,7 @@ def _telling_consumer(
 
     def decide(reader: Reader, _: object) -> Write:
         try:
-            told = answers.tell_consumer(reader, before, entry, actor, ctx.action_indexes.copy(), resend=resend)
+            told = resolutions.tell_consumer(reader, before, entry, actor, ctx.action_indexes.copy(), resend=resend)
         except CorruptRecordError:
             if resend:
                 raise
@@ -212,8 +212,8 @@ def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
 
 def _unreported_intent(reader: Reader, state: Row) -> Row[StoredEffectEvent] | None:
     """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
-    events = read_events(reader, state)
-    attempts = (row for row in events if _starts_or_ends_attempt(row.record))
+    history = read_events(reader, state)
+    attempts = (row for row in history if _starts_or_ends_attempt(row.record))
     last = next(attempts, state)  # The format allows an effect that has records, but no attempt.
     late = [(row.record.owner, row.record.attempts) for row in read_late_events(reader, state.record.key)]
     if last.record.phase is not INTENT or (last.record.owner, last.record.attempts) in late:

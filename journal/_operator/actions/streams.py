@@ -22,7 +22,7 @@ from journal._codec.keys import decode_key
 from journal._consumers.loop import sleep
 from journal._consumers.progress import deferred, delays
 from journal._consumers.progress.deferred import ROWS_PER_COMMIT
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Context, Read, Steps
 from journal._effects import ledger
 from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
@@ -67,23 +67,23 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         """Queue the stream's given-up events."""
         tables = (*_UNSETTLED_TABLES, ledger.phase_prefix(FAILED))
         effects = yield from Read(partial(self._read_effects, tables), is_long=True)
-        refusals = {
+        failures = {
             position: state
             for position, states in effects.items()
             for state in states
             if ledger.is_unhandled(state.record)
         }
-        events = yield from Read(partial(self._read_given_up, refusals), is_long=True)
+        events = yield from Read(partial(self._read_dismissed, failures), is_long=True)
         doubts = _in_doubt(effects)
         # The later events must not overtake one that is left out.
         chosen = list(takewhile(lambda position: self.force or position not in doubts, sorted(events)))
-        handled_later = yield from Read(partial(self._count_handled_later, events, refusals), is_long=True)
+        handled_later = yield from Read(partial(self._count_handled_later, events, failures), is_long=True)
         if handled_later and not self.out_of_order:  # One of them may be a cancellation.
             chosen = []
         if not self.dry_run:
-            for batch in _split_at(chosen, refusals):
-                if refusal := refusals.get(batch[0]):
-                    yield from self._withdraw(refusal)
+            for batch in _split_at(chosen, failures):
+                if failure := failures.get(batch[0]):
+                    yield from self._withdraw(failure)
                 # A withdrawal stores a skip. After a restore, only the times show that the retry has followed it.
                 yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
         return StreamChange(len(chosen), len(doubts & events), len(events) - len(chosen), self.through, handled_later)
@@ -127,15 +127,15 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         unread = {position for position in unpassed if position > row.last_read}
         return {position: op_id for position, op_id in events.items() if position not in unread}, blocked_at
 
-    def _read_given_up(self, refusals: dict[int, ledger.State], reader: _store.Reader) -> set[int]:
+    def _read_dismissed(self, failures: dict[int, ledger.State], reader: _store.Reader) -> set[int]:
         self._read_row(reader)
         index = self._read_index(reader)
         lasts = cursor_actions.read_lasts(reader, self.name, index.passed - index.queued, index)
-        refused = {position for position, state in refusals.items() if state.record.consumer}
-        own = {position for position in refused - index.passed if position <= self.through}
-        return {*self._of_stream(lasts), *dict(answers.readable_events(reader, self.stream, sorted(own)))}
+        failed = {position for position, state in failures.items() if state.record.consumer}
+        own = {position for position in failed - index.passed if position <= self.through}
+        return {*self._of_stream(lasts), *dict(resolutions.readable_events(reader, self.stream, sorted(own)))}
 
-    def _count_handled_later(self, events: set[int], refusals: dict[int, ledger.State], reader: _store.Reader) -> int:
+    def _count_handled_later(self, events: set[int], failures: dict[int, ledger.State], reader: _store.Reader) -> int:
         """Count the stream's events after the first of `events` that the consumer has handled, fully or in part.
 
         This ignores `through`, because a cancellation can arrive and run while the operator reads the preview.
@@ -153,7 +153,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         pages = reading.Scan(reader, self.stream, first).remaining(sys.maxsize)
         later = {event.position for page in pages for event in page}
         waiting = deferred.unpassed(reader, self.name, self._read_row(reader), later)
-        finished = later.difference(waiting, refusals, self._read_index(reader).passed)
+        finished = later.difference(waiting, failures, self._read_index(reader).passed)
         begun = later & (succeeded | (in_doubt - events))  # `force` decides about the doubts of `events`.
         return len(finished | begun)
 
@@ -207,11 +207,11 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
     def _action_on(self, position: int, op_id: str | None, key: bytes | None) -> ActionRow:
         return replace(self.action, position=position, stream=self.stream, op_id=op_id, key=key)
 
-    def _withdraw(self, refusal: ledger.State) -> Steps[None]:
+    def _withdraw(self, failure: ledger.State) -> Steps[None]:
         """Let a refused effect run again."""
-        key, actor = decode_key(refusal.record.key), self.action.actor
+        key, actor = decode_key(failure.record.key), self.action.actor
         outcome, reason = NotPerformed("resent with its stream"), f"{self.action.reason} (by {actor})"
-        return resolution.resolve(self.ctx, key, outcome, refusal.position, reason, actor=actor)
+        return resolution.resolve(self.ctx, key, outcome, failure.position, reason, actor=actor)
 
     def _commit(self, choose: Callable[[_store.Reader], cursor_actions.Change | None]) -> Steps[int]:
         began_at = self.ctx.monotonic()
@@ -234,11 +234,11 @@ def _in_doubt(effects: dict[int, list[ledger.State]]) -> set[int]:
     }
 
 
-def _split_at(positions: list[int], refusals: dict[int, ledger.State]) -> list[list[int]]:
+def _split_at(positions: list[int], failures: dict[int, ledger.State]) -> list[list[int]]:
     """Split events into commits. A refusal starts one, because its event may run as soon as it is withdrawn."""
     batches: list[list[int]] = []
     for position in positions:
-        if not batches or position in refusals or len(batches[-1]) == ROWS_PER_COMMIT:
+        if not batches or position in failures or len(batches[-1]) == ROWS_PER_COMMIT:
             batches.append([])
         batches[-1].append(position)
     return batches

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from journal._codec.text import mask_varying
-from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_refusal
+from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_failure
 from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal._store import Reader, Row, digest, encode, superseded
 
@@ -25,11 +25,11 @@ def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool)
     entry = state.record
     if entry.phase is INTENT and is_running:
         return None
-    refusal = entry.error or "the refusal was erased"
-    if is_unconfirmed_refusal(entry):
-        return f"A retry was refused, and a lookup has yet to rule out an earlier success: {refusal}"
+    failure = entry.error or "the refusal was erased"
+    if is_unconfirmed_failure(entry):
+        return f"A retry was refused, and a lookup has yet to rule out an earlier success: {failure}"
     if is_found_after_refusal(entry):
-        return f"An attempt was refused, but the lookup found a result: {refusal}"
+        return f"An attempt was refused, but the lookup found a result: {failure}"
     if entry.error or entry.phase in (ACCEPTED, FAILED) or entry.via is VIA_RESOLVE:
         return entry.error or entry.reason
     # The record that makes an effect uncertain does not repeat the error of the attempt.

@@ -1,6 +1,6 @@
 """Whether an effect will be sent after an operator's answer. The commands and the pages both show these words.
 
-This describes what `answers.tell_consumer` does, so it must change with it.
+This describes what `resolutions.tell_consumer` does, so it must change with it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from journal._consumers.repairs import cursor_actions
 from journal._effects.after_restore import logged_effects
 from journal._log.cursors import read_row
 from journal._operator.reports.effect_states import GONE_ADVICE, state_of
-from journal._operator.reports.refusals import ConsumedEvent, consumed_event
+from journal._operator.reports.permanent_failures import ConsumedEvent, consumed_event
 from journal._operator.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
 from journal.values.admin import EffectDetail

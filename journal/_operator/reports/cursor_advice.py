@@ -64,7 +64,7 @@ _RETRYING_ADVICE: Final = {
 }
 """The advice while a consumer is running, for each reason that its next attempt can end."""
 UNORDERED_ADVICE: Final = "No later event of any stream starts, because ordered_by cannot place this one in a group."
-BOUND_ADVICE: Final = (
+IN_DOUBT_LIMIT_ADVICE: Final = (
     "No new event of any stream starts, because too many effects may have happened. "
     "Fix the cause of their failures, or check the provider and resolve them. A higher concurrency allows more."
 )

@@ -136,7 +136,7 @@ def is_recovery_stuck(
 
 
 def _has_failed_for_long(entry: records.StoredEffectEvent, now: int) -> bool:
-    if ledger.is_unconfirmed_refusal(entry):  # No attempt follows, so only its lookup can be overdue.
+    if ledger.is_unconfirmed_failure(entry):  # No attempt follows, so only its lookup can be overdue.
         return (now - entry.at - entry.grace) / 1e9 >= STUCK_SECONDS
     # Each further attempt starts another period, which must not hide an effect that fails every time.
     is_only_waiting = entry.attempts <= 1 and ledger.is_in_grace(entry, now)

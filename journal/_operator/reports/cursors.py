@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from journal import _store, errors
 from journal._consumers.events import crashes
 from journal._consumers.progress import delays, ownership
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
 from journal._format import records
 from journal._log import cursors, reading, restores, streams
 from journal._log.metadata import stored_at
 from journal._operator.reports.cursor_advice import (
-    BOUND_ADVICE,
     HELD_ADVICE,
+    IN_DOUBT_LIMIT_ADVICE,
     PAUSED_ADVICE,
     UNORDERED_ADVICE,
     advice_for,
@@ -43,7 +43,7 @@ _PAGES_MAX: Final = 4
 """How much of the log is searched for an event. Any number of effects can follow an abandoned cursor."""
 _STREAMS_MAX: Final = 250
 """The most streams that are then searched one by one, because each takes several reads."""
-_POSTPONED_ERROR: Final = (
+_UNKEYED_ERROR: Final = (
     "ordered_by raised an exception for this event. It has no effects so far, but an earlier event may give it some."
 )
 
@@ -159,7 +159,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if candidates and not found.is_stuck:
             found = self._at_waiting(status, candidates[0])
         is_overdue = status.lag_seconds * 1e9 >= WAITING_NANOSECONDS_MAX and selection.stream is None
-        if status.waiting and (status.is_at_bound or is_overdue):
+        if status.waiting and (status.is_at_limit or is_overdue):
             found = replace(found, is_stuck=True)
         return self._with_advice(replace(found, lag_seconds=status.lag_seconds))
 
@@ -173,13 +173,13 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         return replace(status, lag_seconds=age, stream=event.stream, op_id=event.op_id, position=event.position)
 
     def _read_event(self, position: int) -> Committed | None:
-        return next(answers.readable_envelopes(self.store, self.row.stream, [position]), None)
+        return next(resolutions.readable_envelopes(self.store, self.row.stream, [position]), None)
 
     def _due_event(self, status: CursorStatus, first: Committed | None, unread: Committed | None) -> Committed | None:
         """Return the event that a consumer with deferred events should have started first, if there is one."""
         if self.row.failure is not None or not status.blocked_groups:
             return first
-        if status.is_running and (status.is_at_bound or self.waiting.saved.first_unordered):  # It may read no more.
+        if status.is_running and (status.is_at_limit or self.waiting.saved.first_unordered):  # It may read no more.
             unread = None
         due_times = {position: each.retry_at for position, each in self.waiting.first_failures.items() if each.retry_at}
         position = min(due_times, key=due_times.__getitem__, default=0)
@@ -232,26 +232,31 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         waiting, saved = self.waiting, self.waiting.saved
         rows = dict(islice(waiting.failures(), None if selection.stream else selection.limit))
         stuck = (position for position, each in waiting.first_failures.items() if each.failure.is_stuck)
-        for position in (next(stuck, 0), saved.first_stuck, saved.first_unordered, self._first_unanswered(status.name)):
+        for position in (
+            next(stuck, 0),
+            saved.first_stuck,
+            saved.first_unordered,
+            self._first_needing_resolution(status.name),
+        ):
             if failed := waiting.failure(position):
                 rows[position] = failed
         positions = set(rows)
-        if saved.first_postponed and waiting.is_waiting(saved.first_postponed):
-            positions.add(saved.first_postponed)
-        events = answers.readable_envelopes(self.store, selection.stream or self.row.stream, sorted(positions))
+        if saved.first_unkeyed and waiting.is_waiting(saved.first_unkeyed):
+            positions.add(saved.first_unkeyed)
+        events = resolutions.readable_envelopes(self.store, selection.stream or self.row.stream, sorted(positions))
         return tuple(self._describe(status, event, rows.get(event.position)) for event in events)
 
-    def _first_unanswered(self, name: str) -> int:
+    def _first_needing_resolution(self, name: str) -> int:
         """Return the first failed event that is stuck at its first failure, because it needs an answer, or 0."""
         own = (each for each in self.effects if each.consumer == name)
-        unanswered = (each for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each))
-        return next(filter(self.waiting.failure, sorted(each.event_position for each in unanswered)), 0)
+        to_resolve = (each for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each))
+        return next(filter(self.waiting.failure, sorted(each.event_position for each in to_resolve)), 0)
 
     def _describe(self, status: CursorStatus, event: Committed, failed: records.FailedRow | None) -> WaitingEvent:
-        """Describe a failed event, or a postponed one, which has no row."""
+        """Describe a failed event, or an unkeyed one, which has no row."""
         if failed is None:
             failed = records.FailedRow(records.ConsumerFailure(0, is_stuck=False))
-            cause = replace(status, reason="unordered", error=_POSTPONED_ERROR)
+            cause = replace(status, reason="unordered", error=_UNKEYED_ERROR)
         else:
             cause = with_failure(self.store, status, failed.failure)
         is_resend = event.position in self.waiting.skipped
@@ -287,8 +292,8 @@ class _Diagnosis(msgspec.Struct, frozen=True):
             advice = HELD_ADVICE
         if status.error and status.position == self.waiting.saved.first_unordered:
             advice = f"{UNORDERED_ADVICE} {advice}"
-        if status.is_at_bound and advice:
-            advice = f"{BOUND_ADVICE} {advice}"
+        if status.is_at_limit and advice:
+            advice = f"{IN_DOUBT_LIMIT_ADVICE} {advice}"
         return replace(status, advice=advice)
 
 

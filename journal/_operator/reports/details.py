@@ -13,8 +13,8 @@ from journal._codec.text import format_key
 from journal._commands import read_event_rows
 from journal._consumers.progress import deferred
 from journal._consumers.progress.ownership import live_owner
-from journal._consumers.repairs.answers import is_event_wanted
 from journal._consumers.repairs.cursor_actions import Indexes, holds_event, read_index
+from journal._consumers.repairs.resolutions import is_event_wanted
 from journal._core.validation import check_bool, check_limit
 from journal._effects.duplicates import read_duplicates
 from journal._effects.ledger import (
@@ -27,7 +27,7 @@ from journal._effects.ledger import (
     is_logged_success,
     is_open,
     is_permanent,
-    is_unconfirmed_refusal,
+    is_unconfirmed_failure,
     may_have_happened,
     read_state,
     record_of,
@@ -47,7 +47,7 @@ from journal._format.records import (
     StoredEffectEvent,
 )
 from journal._log.cursors import read_row
-from journal._operator.reports import refusals
+from journal._operator.reports import permanent_failures
 from journal._operator.reports.browsing import events_with_id
 from journal._operator.reports.causes import cause_of, effect_group
 from journal._operator.reports.cursors import cursor_statuses
@@ -80,7 +80,7 @@ def attention(
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
     check_bool(failed, "failed")
     if failed:
-        states = list(refusals.repeatable(store, indexes))
+        states = list(permanent_failures.repeatable(store, indexes))
     else:
         states = needing_attention(store, now, indexes, unsettled_effects(store, failed_max))
     states.sort(key=lambda state: state.record.key)
@@ -127,7 +127,7 @@ def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[R
 def _will_settle(entry: StoredEffectEvent, is_stuck: bool | None, now: int) -> bool:
     """Return whether an effect may still settle without an operator. `is_stuck` is its entry in `_held_effects`."""
     is_awaited = is_stuck is False
-    if is_unconfirmed_refusal(entry):  # A lookup usually makes it final.
+    if is_unconfirmed_failure(entry):  # A lookup usually makes it final.
         return is_awaited or is_in_grace(entry, now)
     if is_in_grace(entry, now):  # A lookup follows.
         return is_awaited
@@ -215,8 +215,8 @@ def _group_id(entry: StoredEffectEvent, cause: str | None) -> str:
 def _was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
     if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
         return False
-    events = (row.record for row in read_current_events(reader, state.record.key, read_state))
-    return any(event.via is VIA_RESOLVE and event.phase is FAILED for event in events)
+    entries = (row.record for row in read_current_events(reader, state.record.key, read_state))
+    return any(entry.via is VIA_RESOLVE and entry.phase is FAILED for entry in entries)
 
 
 def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:

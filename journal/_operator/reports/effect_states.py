@@ -73,7 +73,7 @@ _BY_REASON: Final = {
     ("failed", records.HANDLED): "handled",
     ("failed", records.COMPENSATION_FAILED): "compensation-failed",
     ("released", ledger.HANDLER_PENDING): "handler-pending",
-    ("uncertain", ledger.REFUSED): "uncertain-after-refusal",
+    ("uncertain", ledger.PERMANENT_FAILURE): "uncertain-after-refusal",
     ("released", "proof-rejected"): "result-rejected",
     ("released", ledger.UNCONFIRMED): "refusal-unconfirmed",
     # An `EffectRecord` gives a release the phase "intent".

@@ -19,7 +19,7 @@ from journal._operator.reports import missing_effects
 from journal._operator.reports.cursor_failures import WAITING_NANOSECONDS_MAX
 from journal._operator.reports.cursors import cursor_statuses
 from journal._operator.reports.details import can_pass_logged, effect_detail, needing_attention
-from journal._operator.reports.refusals import refused_in_a_row
+from journal._operator.reports.permanent_failures import failing_in_a_row
 from journal._operator.reports.stalls import is_hung
 from journal._operator.reports.timers import has_alarm
 from journal._operator.reports.waiting import failures_max, unsettled_effects
@@ -58,7 +58,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     mirror_problem = store.mirror_problem()
     unconfirmed = _unconfirmed_restore(restore)
     cursors = cursor_statuses(store, now, indexes, unsettled)
-    refused_effects = refused_in_a_row(store, cursors)
+    failing_consumers = failing_in_a_row(store, cursors)
     pauses = list(_consumer_pauses(cursors, indexes))
     long_ago = now - WAITING_NANOSECONDS_MAX
     long_skipped = [cursor.name for cursor in cursors if any(last.at <= long_ago for last in cursor.skipped)]
@@ -66,12 +66,12 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     hung = _hung_effects(running, cursors, now)
     timers = summarize(store, now)
     # A consumer that has finished since the count above would otherwise look as if it had left those effects behind.
-    was_any_redone = missing > 0 and store.count(LOGGED_EFFECTS) < lost
-    is_catching_up = was_any_redone or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
+    was_any_recovered = missing > 0 and store.count(LOGGED_EFFECTS) < lost
+    is_catching_up = was_any_recovered or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
     problems = (
         missing > 0 and not is_catching_up,
         has_alarm(timers),
-        len(refused_effects) > 0,
+        len(failing_consumers) > 0,
         len(long_skipped) > 0,
         len(hung) > 0,
         len(uncertain) > 0,
@@ -107,20 +107,20 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
         hung_effects=[_describe_running(store, row, indexes) for row in hung],
         pauses=pauses,
         cursors=cursors,
-        refused_in_a_row=refused_effects,
+        refused_in_a_row=failing_consumers,
         long_skipped=long_skipped,
         timers=timers,
     )
 
 
-def is_troubled(cursor: CursorStatus, refused: Container[str]) -> bool:
+def is_troubled(cursor: CursorStatus, failing: Container[str]) -> bool:
     """Return whether a consumer is held up, has skipped events, or is among those with `refused` calls."""
-    return bool(cursor.reason or cursor.skipped or cursor.name in refused)
+    return bool(cursor.reason or cursor.skipped or cursor.name in failing)
 
 
-def troubled_first(cursors: list[CursorStatus], refused: Container[str]) -> list[CursorStatus]:
+def troubled_first(cursors: list[CursorStatus], failing: Container[str]) -> list[CursorStatus]:
     """Sort consumers for a list that may be cut: the stuck ones, the other troubled ones, and then by lag."""
-    return sorted(cursors, key=lambda each: (not each.is_stuck, not is_troubled(each, refused), -each.lag_seconds))
+    return sorted(cursors, key=lambda each: (not each.is_stuck, not is_troubled(each, failing), -each.lag_seconds))
 
 
 def _unchecked_entries(store: Any, now: int) -> tuple[int, float]:

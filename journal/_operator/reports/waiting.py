@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from journal import _store
 from journal._codec.text import format_count, format_duration
 from journal._consumers.progress import deferred
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, ActionRow, CursorRow, FailedRow, WaitingCounts
 from journal._format.tables import DEFERRED_EVENTS
@@ -63,7 +63,7 @@ class WaitingRows:
         if position not in self._passed:
             return position > self._row.cursor
         last = self.skipped.get(position)
-        return last is not None and (last.action == "retry" or answers.blocks_retries(self._reader, last))
+        return last is not None and (last.action == "retry" or resolutions.blocks_retries(self._reader, last))
 
     def failures(self) -> Iterator[tuple[int, FailedRow]]:
         """Yield the position and the row of each failed event, in order."""
@@ -101,8 +101,8 @@ class WaitingRows:
             status,
             blocked_groups=blocked,
             deferred_events=waiting,
-            is_probing=saved.is_probing and is_current and status.is_running,
-            is_at_bound=saved.is_at_bound and is_current,
+            is_probing=saved.is_breaker_open and is_current and status.is_running,
+            is_at_limit=saved.is_at_limit and is_current,
         )
 
 
@@ -120,7 +120,11 @@ class FailedRetries:
         self._first: dict[str | None, int] = {}
         for position, last in skipped.items():
             line = last.stream if self._is_per_stream else None
-            if line not in self._first and row.stream in (None, last.stream) and answers.blocks_retries(reader, last):
+            if (
+                line not in self._first
+                and row.stream in (None, last.stream)
+                and resolutions.blocks_retries(reader, last)
+            ):
                 self._first[line] = position
 
     def before(self, position: int, stream: str | None, *, is_unread: bool = False) -> int | None:
@@ -159,8 +163,8 @@ def describe_waiting(status: CursorStatus) -> str:
     unread = "It has read all events."
     if status.unread_seconds:
         unread = f"Its first unread event is {format_duration(int(status.unread_seconds * 1e9))} old."
-    probing = ""
-    if status.is_probing and not status.is_at_bound:
-        probing = " Many have failed in a row, so it tries new events one at a time."
+    breaker_note = ""
+    if status.is_probing and not status.is_at_limit:
+        breaker_note = " Many have failed in a row, so it tries new events one at a time."
     streams, events = format_count(status.blocked_groups, "stream"), format_count(status.deferred_events, "event")
-    return f"Waiting after a failure: {streams}, and {events} in all. {unread}{probing}"
+    return f"Waiting after a failure: {streams}, and {events} in all. {unread}{breaker_note}"

@@ -133,4 +133,4 @@ def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, st
 
     with bank.consumer():
         wait_until(lambda: len(bank.admin.status().cursors[0].waiting) == len(CUSTOMERS))
-        assert bank.admin.status().cursors[0].is_at_bound == (state != "not performed")
+        assert bank.admin.status().cursors[0].is_at_limit == (state != "not performed")

@@ -151,7 +151,7 @@ def test_event_for_which_no_thread_can_start_is_retried(payroll: Payroll, monkey
 
 
 def test_waiting_events_take_no_room_in_the_window(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 2)
+    monkeypatch.setattr("recovery.scheduling.window.EVENTS_PER_WORKER", 2)
     payroll.freeze("ann")
     payroll.add(*[f"ann {number}" for number in range(20)], "bob 1")
 
@@ -296,7 +296,7 @@ def test_effect_is_in_doubt_although_another_of_its_event_can_be_repeated_for_ev
     payroll.options = {"idempotent": 23 * HOUR}
 
     with with_mails_between(payroll, 4, intents=intents):
-        assert payroll.admin.status().cursors[0].is_at_bound
+        assert payroll.admin.status().cursors[0].is_at_limit
 
 
 def test_uncertain_effect_is_in_doubt_although_a_release_declares_it_repeatable(payroll: Payroll) -> None:
@@ -307,7 +307,7 @@ def test_uncertain_effect_is_in_doubt_although_a_release_declares_it_repeatable(
     payroll.options = {"idempotent": "forever"}
 
     with with_mails_between(payroll, 4):
-        assert payroll.admin.status().cursors[0].is_at_bound
+        assert payroll.admin.status().cursors[0].is_at_limit
 
 
 def test_effect_that_did_not_happen_is_not_in_doubt(payroll: Payroll) -> None:

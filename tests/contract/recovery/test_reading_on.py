@@ -301,7 +301,7 @@ def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeyp
 
 
 def test_reading_pauses_while_the_window_is_full(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window.OPERATIONS_PER_WORKER", 1)
+    monkeypatch.setattr("recovery.scheduling.window.EVENTS_PER_WORKER", 1)
     bank.save_every(0.02)
     slow = bank.hold("ann charge")
     for request in ("ann charge", "ann refund", "bob charge"):

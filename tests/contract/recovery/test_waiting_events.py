@@ -14,7 +14,7 @@ from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAft
 from journal._consumers.concurrent.saver import Saver
 from journal._consumers.progress import deferred
 from journal._consumers.repairs.known_actions import KnownActions
-from journal._format.tables import ANSWERED_EVENTS, DEFERRED_EVENTS, FAILED_EVENTS, WAITING
+from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
 from journal._log.cursors import cursor_key, read_row
 from journal._store import encode, scan_all
 from recovery.halts import Halts
@@ -330,7 +330,7 @@ def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable
         (deferred.row_key(FAILED_EVENTS, "wages", 1), b"\x01"),
         (deferred.row_key(DEFERRED_EVENTS, "wages", 1_000), b""),
         (deferred.row_key(WAITING + b"x", "wages", 1), b""),
-        (ANSWERED_EVENTS + b"wages" + (1).to_bytes(8), b""),
+        (RESOLVED_EVENTS + b"wages" + (1).to_bytes(8), b""),
     ],
     ids=["value", "position", "kind", "name"],
 )

@@ -122,8 +122,8 @@ class Waiting:
             coverage[BLOCKED if position in self.failed else DEFERRED] += 1
             self._seen_waiting.add(position)
         if counts is not None:
-            coverage[AT_BOUND] += counts.is_at_bound and not (old.waiting and old.waiting.is_at_bound)
-            coverage[PROBING] += counts.is_probing and not (old.waiting and old.waiting.is_probing)
+            coverage[AT_BOUND] += counts.is_at_limit and not (old.waiting and old.waiting.is_at_limit)
+            coverage[PROBING] += counts.is_breaker_open and not (old.waiting and old.waiting.is_breaker_open)
 
     def _read_skipped(self) -> dict[int, str]:
         last = {each.position: each.action for each in read_actions(self._sim.store, CURSOR) if each.stream}

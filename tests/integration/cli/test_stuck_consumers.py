@@ -360,7 +360,7 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
         tenants.append("ann-1", "bob-1", f"{HOSTILE}-1", f"{HOSTILE}-2")
         with tenants.running():
             tenants.wait_for(blocked=3, deferred=4)
-            assert (metric(j, "journal_consumer_blocked_groups"), metric(j, "journal_consumer_at_bound")) == (3, 0)
+            assert (metric(j, "journal_consumer_blocked_groups"), metric(j, "journal_consumer_at_limit")) == (3, 0)
             assert metric(j, "journal_consumer_deferred_events") == 4
             assert metric(j, "journal_consumer_unread_age_seconds") == metric(j, "journal_consumer_probing") == 0
             del tenants.errors["ann"], tenants.errors["bob"]

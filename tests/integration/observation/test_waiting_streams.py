@@ -234,7 +234,7 @@ def test_bound_needs_an_operator_but_is_no_stall(tenants: Tenants, clock: Manual
             tenants.j.wait_for_cursor("hooks", tenants.at[f"ok-{number}"], only=True)
             tenants.append(f"t{number}-1")
             status = tenants.wait_for(blocked=number + 1)
-            assert status.is_at_bound == status.is_stuck == (number == 3)
+            assert status.is_at_limit == status.is_stuck == (number == 3)
         tenants.append("ok-4")
         tenants.wait_for(blocked=4, deferred=5)
         clock.advance(2 * HOUR)
@@ -243,7 +243,7 @@ def test_bound_needs_an_operator_but_is_no_stall(tenants: Tenants, clock: Manual
     assert (status.reason, status.op_id, status.lag_seconds) == ("failed", "t0-1", 2 * HOUR)
     assert "No new event of any stream starts" in str(status.advice)
     tenants.admin.skip_event("hooks", tenants.at["t2-1"], force=True, **BY)
-    assert (tenants.status().blocked_groups, tenants.status().is_at_bound) == (3, False)
+    assert (tenants.status().blocked_groups, tenants.status().is_at_limit) == (3, False)
 
 
 def test_consumer_is_probing_only_while_it_runs(tenants: Tenants) -> None:

@@ -31,7 +31,7 @@ class Sample(NamedTuple):
     passed_through: int
     waiting: set[int]
     failed: set[int]
-    is_at_bound: bool
+    is_at_limit: bool
 
 
 class Outages:
@@ -41,7 +41,7 @@ class Outages:
         self._provider = provider
         self._notices = notices
         self._faults = faults
-        self._samples = [Sample(0, 0, set(), set(), is_at_bound=False)]
+        self._samples = [Sample(0, 0, set(), set(), is_at_limit=False)]
         self._passed_too_early: list[str] = []
 
     def begin(self, rng: random.Random, *, is_wide: bool) -> list[str]:
@@ -64,8 +64,8 @@ class Outages:
         failed = dict(deferred.read_failures(store, ledger.CURSOR, row, after=row.cursor))
         if read_row(store, ledger.CURSOR) != row:  # The rows may have become void, and some may be gone.
             return
-        is_at_bound = bool(failed and row.waiting and row.waiting.is_at_bound)
-        sample = Sample(time.time(), max(row.cursor, row.read_through or 0), waiting, set(failed), is_at_bound)
+        is_at_limit = bool(failed and row.waiting and row.waiting.is_at_limit)
+        sample = Sample(time.time(), max(row.cursor, row.read_through or 0), waiting, set(failed), is_at_limit)
         self._samples.append(sample)
 
         positions = {notice.key: notice.position for notice in self._notices.stored}
@@ -112,7 +112,7 @@ class Outages:
             "blocked events": len(blocked),
             "events behind them": len(waited - blocked),
             "notices sent past them": ran_past,
-            "bound reached": sum(b.is_at_bound and not a.is_at_bound for a, b in itertools.pairwise(self._samples)),
+            "bound reached": sum(b.is_at_limit and not a.is_at_limit for a, b in itertools.pairwise(self._samples)),
             "kills": faults["SIGKILL"],
             "failovers or lost journals": faults["synchronous failover"] + faults[LOST_JOURNAL],
             **{f"retries by {name}": attempts[name] for name in ("recover", "concurrency 2", "concurrency 4")},

@@ -40,7 +40,7 @@ class Rows:
         if failed := self.failed():
             for position in waiting:
                 self._trace(f"{'blocked' if position in failed else 'waited-behind'} {position}")
-            if row.waiting and row.waiting.is_at_bound:
+            if row.waiting and row.waiting.is_at_limit:
                 self._trace("at-bound")
 
     def _trace(self, line: str) -> None:

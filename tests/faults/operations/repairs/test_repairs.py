@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from journal._consumers.progress import delays
-from journal._consumers.repairs import answers
+from journal._consumers.repairs import resolutions
 from journal._retention import compaction
 from recovery.scheduling.groups import Groups
 from tests.faults.operations.repairs.histories import SITUATIONS, Service, run_history
@@ -43,7 +43,7 @@ def test_event_that_does_not_wait_for_its_stream_is_out_of_order(tmp_path: Path,
 
 
 def serve_past_failed_retries(location: str, clock: Clock) -> None:
-    pytest.MonkeyPatch().setattr(answers, "blocks_retries", lambda *_: False)
+    pytest.MonkeyPatch().setattr(resolutions, "blocks_retries", lambda *_: False)
     serve(location, clock)
 
 

@@ -34,7 +34,7 @@ def _ignore_logged_failure(real: Any, call: Any, state: Any) -> Any:
 
 
 def _handle_unconfirmed_refusal(real: Any, call: Any, state: Any) -> Any:
-    if state is not None and ledger.is_unconfirmed_refusal(state.record):
+    if state is not None and ledger.is_unconfirmed_failure(state.record):
         return state.record.error
     return real(call, state)
 

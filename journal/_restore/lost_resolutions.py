@@ -30,30 +30,30 @@ class EffectLine(NamedTuple):
     position: int
     event: str
     report: Report
-    is_answer: bool
+    is_resolution: bool
 
 
 def effect_line(line: Line) -> EffectLine:
-    """Return the parts of a line that `answer_to_repeat` needs."""
-    is_answer = line.event in OUTCOMES and line.fields.get("via") == "resolve"
-    return EffectLine(line.fields["key"], line.position, line.event, report_of(line), is_answer)
+    """Return the parts of a line that `resolution_to_repeat` needs."""
+    is_resolution = line.event in OUTCOMES and line.fields.get("via") == "resolve"
+    return EffectLine(line.fields["key"], line.position, line.event, report_of(line), is_resolution)
 
 
-def answer_to_repeat(reader: _store.Reader, history: Sequence[EffectLine]) -> EffectLine | None:
+def resolution_to_repeat(reader: _store.Reader, history: Sequence[EffectLine]) -> EffectLine | None:
     """Return the last resolution in one key's sorted lines, unless the logs or the journal have newer knowledge."""
-    answer = next(line for line in reversed(history) if line.is_answer)
-    later = [line.report for line in history if line.position > answer.position]
-    if _is_superseded_in_logs(answer, later):
+    resolution = next(line for line in reversed(history) if line.is_resolution)
+    later = [line.report for line in history if line.position > resolution.position]
+    if _is_superseded_in_logs(resolution, later):
         return None
-    if any(_is_superseded_in_journal(reader, key, answer.position) for key in keys_with_text(answer.key)):
+    if any(_is_superseded_in_journal(reader, key, resolution.position) for key in keys_with_text(resolution.key)):
         return None
-    return answer
+    return resolution
 
 
-def _is_superseded_in_logs(answer: EffectLine, later: list[Report]) -> bool:
+def _is_superseded_in_logs(resolution: EffectLine, later: list[Report]) -> bool:
     if "overruled" in later:  # The effect was cleared.
         return True
-    if answer.report == "accepted":
+    if resolution.report == "accepted":
         return False
     # Attempts that did nothing leave the answer true, and the effect may need it in order to be sent at all.
     endings = ("accepted", "declined", "result-lost", "success-denied", "acknowledged-lost")

@@ -19,7 +19,7 @@ from journal._consumers.repairs import cursor_actions
 from journal._effects import ledger
 from journal._format import records
 from journal._format.records import ActionRow, CursorRow, OperationRecord, StoredEffectEvent
-from journal._format.tables import ANSWERED_EVENTS
+from journal._format.tables import RESOLVED_EVENTS
 from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_row
 from journal._log.metadata import decode_metadata
 from journal._log.reading import records_at
@@ -32,52 +32,52 @@ from recovery import Stop
 def tell_consumer(
     reader: _store.Reader,
     before: StoredEffectEvent,
-    answer: StoredEffectEvent,
+    resolution: StoredEffectEvent,
     actor: str | None,
     indexes: cursor_actions.Indexes,
     *,
     resend: bool,
 ) -> _store.Write:
-    """Return the write to commit with the record `answer`. Its `Write.answer` is the new action, if there is one.
+    """Return the write to commit with the record `resolution`. Its `Write.answer` is the new action, if there is one.
 
     `before` is the effect's previous record. `actor` is the operator, or `None` if the program has answered. With
     `resend`, the event's retry is queued too.
     """
-    name = answer.consumer
+    name = resolution.consumer
     if resend:
         _check_resend(reader, before, indexes)
-    row = cursor_of(reader, answer)
+    row = cursor_of(reader, resolution)
     if row is None:
         return _store.Write()
-    last = cursor_actions.read_last(reader, name, answer.event_position, indexes)
+    last = cursor_actions.read_last(reader, name, resolution.event_position, indexes)
     if last is not None and last.action == "dismiss":
         return _store.Write()
     # `on_unresolved` may answer before each attempt. Starting the round again would then leave no delay between them.
     will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
-    failed = deferred.read_failure(reader, name, row, answer.event_position)
-    is_in_delay = answer.at < (failed.retry_at if failed else row.active_at)
-    is_settled_by_operator = actor is not None and ledger.is_final(answer)
+    failed = deferred.read_failure(reader, name, row, resolution.event_position)
+    is_in_delay = resolution.at < (failed.retry_at if failed else row.active_at)
+    is_settled_by_operator = actor is not None and ledger.is_final(resolution)
     renews_retry = resend and last is not None and last.action == "retry"
     if will_retry and not (is_in_delay or is_settled_by_operator or renews_retry):
         return _store.Write()
 
     # A consumer that has passed the event only in memory cannot save over a new revision, and so starts again.
-    woken = replace(row, revision=next_revision(row, answer.at))
+    woken = replace(row, revision=next_revision(row, resolution.at))
     if is_in_delay:  # The delay ends here, so an answer during the next round does not count as being in it.
-        woken = replace(woken, active_at=answer.at)
+        woken = replace(woken, active_at=resolution.at)
     rows = [(cursor_key(name), _store.encode(woken))]
     # A permanent failure has also kept the event's later effects from running. A program can finish that work itself.
-    leaves_work = actor is not None and (answer.phase is records.FAILED or ledger.is_permanent(before))
-    is_unread = last is None and not deferred.has_passed(reader, name, row, answer.event_position)
+    leaves_work = actor is not None and (resolution.phase is records.FAILED or ledger.is_permanent(before))
+    is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
     is_resend_in_group = row.read_through is not None and last is not None and last.action == "retry"
     if is_unread or (is_resend_in_group and not leaves_work):
         if row.read_through is not None:  # Such a consumer does not start again, so it must learn which event it is.
-            rows.append((deferred.row_key(ANSWERED_EVENTS, name, answer.event_position), b""))
+            rows.append((deferred.row_key(RESOLVED_EVENTS, name, resolution.event_position), b""))
         return _store.Write(rows=rows)
 
     if actor is None or not leaves_work:
         return _store.Write()
-    action = _action_for_answer(reader, row, answer, last, actor=actor, resend=resend)
+    action = _action_for_resolution(reader, row, resolution, last, actor=actor, resend=resend)
     if action is None:
         return _store.Write()
     number = cursor_actions.read_index(reader, name, indexes).count
@@ -85,21 +85,23 @@ def tell_consumer(
     return _store.Write(rows=rows, answer=action)
 
 
-def _action_for_answer(
+def _action_for_resolution(
     reader: _store.Reader,
     row: CursorRow,
-    answer: StoredEffectEvent,
+    resolution: StoredEffectEvent,
     last: ActionRow | None,
     *,
     actor: str,
     resend: bool,
 ) -> ActionRow | None:
     """Return the action that lists the event as skipped or queues its retry, if one has to follow `last`."""
-    event = readable_event(reader, row, answer.event_position)
+    event = readable_event(reader, row, resolution.event_position)
     if event is None:
         return None
 
-    is_listed = last is not None and (last.action, last.key) == ("skip", answer.key) and cursor_actions.is_answer(last)
+    is_listed = (
+        last is not None and (last.action, last.key) == ("skip", resolution.key) and cursor_actions.is_resolution(last)
+    )
     must_stay_failed = last is not None and blocks_retries(reader, last)  # A "skip" would let the later retries run.
     if (is_listed or must_stay_failed) and not resend:
         return None
@@ -107,13 +109,13 @@ def _action_for_answer(
     is_queued = last is not None and last.action == "retry"
     return ActionRow(
         action="retry" if is_queued or resend else "skip",
-        at=answer.at,
+        at=resolution.at,
         actor=actor,
-        reason=cursor_actions.ANSWERED,
-        position=answer.event_position,
+        reason=cursor_actions.RESOLVED,
+        position=resolution.event_position,
         stream=event.stream,
         op_id=event.op_id,
-        key=answer.key,
+        key=resolution.key,
     )
 
 
@@ -129,8 +131,8 @@ def _check_resend(reader: _store.Reader, entry: StoredEffectEvent, indexes: curs
         return
     if last.action == "dismiss":
         raise EffectConflictError(key, "its event was dismissed; resolve it without resend, and then retry the event")
-    is_answered = entry.phase is records.FAILED and entry.via is records.VIA_RESOLVE
-    if last.action == "retry" and is_answered:
+    is_resolved = entry.phase is records.FAILED and entry.via is records.VIA_RESOLVE
+    if last.action == "retry" and is_resolved:
         raise EffectConflictError(key, f"its retry is already queued; let consumer {entry.consumer!r} run")
 
 
@@ -184,7 +186,7 @@ def blocks_retries(reader: _store.Reader, last: ActionRow) -> bool:
     if last.action != "failed":
         return False
     with contextlib.suppress(CorruptRecordError):  # A skipped event must not stop the consumer again.
-        return find_refused(reader, last.position or 0, [last.key]) is None
+        return find_permanent_failure(reader, last.position or 0, [last.key]) is None
     return True
 
 
@@ -199,15 +201,15 @@ def find_unfinished(reader: _store.Reader, name: str, position: int, encoded_key
     """Return the key of an event's refused effect, or else of one that a crash or an error has left in doubt."""
     states = filter(ledger.is_open, (ledger.read_effect(reader, key) for key in encoded_keys))
     own = (state.record.key for state in states if state and state.record.consumer == name)
-    return find_refused(reader, position, encoded_keys) or next(own, None)
+    return find_permanent_failure(reader, position, encoded_keys) or next(own, None)
 
 
-def is_unanswered(record: EffectRecord) -> bool:
+def needs_resolution(record: EffectRecord) -> bool:
     """Return whether an effect's outcome is unknown, and no operator has reviewed its last attempt."""
     return record.phase in ("intent", "uncertain") and record.via != "resolve"
 
 
-def find_refused(reader: _store.Reader, position: int, encoded_keys: Iterable[bytes | None]) -> bytes | None:
+def find_permanent_failure(reader: _store.Reader, position: int, encoded_keys: Iterable[bytes | None]) -> bytes | None:
     """Return the first of some keys whose effect has failed permanently for the event at a position."""
     for key in filter(None, encoded_keys):
         state = ledger.read_effect(reader, key)

@@ -11,7 +11,7 @@ from functools import partial
 from journal._core.requests import Read, Steps
 from journal._effects import ledger
 from journal._effects.calls import EffectCall, Progress
-from journal._effects.reading import last_refusal
+from journal._effects.reading import last_permanent_failure
 from journal._format.records import IDEMPOTENT, StoredEffectEvent
 
 
@@ -31,8 +31,8 @@ def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
 
 def read_latest(progress: Progress, attempt: StoredEffectEvent) -> Steps[StoredEffectEvent | None]:
     """Return the record of a `permanent` exception with which this attempt or an earlier one has ended."""
-    if ledger.is_unconfirmed_refusal(attempt):
+    if ledger.is_unconfirmed_failure(attempt):
         return attempt
     if attempt.attempts == 1:
         return None
-    return (yield from Read(partial(last_refusal, state=progress.last_seen)))
+    return (yield from Read(partial(last_permanent_failure, state=progress.last_seen)))

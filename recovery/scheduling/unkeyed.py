@@ -2,7 +2,7 @@
 
 Such an event needs no order, unless an earlier event of its unknown group has a result that gives it work. So it has
 only settled once `intents` was asked after all earlier events. If one of those is blocked, that may never happen.
-The event is therefore also asked from time to time, in *sweeps* over all postponed events.
+The event is therefore also asked from time to time, in *sweeps* over all unkeyed events.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Callable
 from recovery.scheduling.positions import Positions
 
 
-class Postponed:
+class Unkeyed:
     """`delay` returns the pause before a sweep, given its number. `is_first` is as in `Window`, for all events.
 
     Attributes:
-        positions: The postponed events. Only this class changes it.
+        positions: The unkeyed events. Only this class changes it.
         sweep_at: When the current or the next sweep starts.
     """
 

@@ -14,7 +14,7 @@ import msgspec
 from journal import _store
 from journal._codec.keys import decode_key, encode_key
 from journal._consumers.progress import deferred
-from journal._consumers.repairs import answers, cursor_actions
+from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
 from journal._format.records import ACCEPTED, FAILED, VIA_RESOLVE, ActionRow, PrunedRecord, StoredEffectEvent
 from journal._log.streams import read_stream
@@ -66,8 +66,8 @@ def count_by_consumer(reader: _store.Reader, indexes: cursor_actions.Indexes) ->
 
 def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes) -> list[ledger.State]:
     """Return the refusals that one answer may cover: they have not happened, and their events were not set aside."""
-    unanswered = (state for state, last in _read(reader, indexes, None) if last is None or last.action == "failed")
-    return [state for state in unanswered if not state.record.may_have_happened]
+    undecided = (state for state, last in _read(reader, indexes, None) if last is None or last.action == "failed")
+    return [state for state in undecided if not state.record.may_have_happened]
 
 
 def _read(
@@ -77,20 +77,20 @@ def _read(
 
     Search only the first `failed_max` failed effects.
     """
-    refused = defaultdict(list)
+    failures = defaultdict(list)
     for state in islice(ledger.scan_phases(reader, FAILED), failed_max):
         if state.problem is None and state.record.consumer and ledger.is_unhandled(state.record):
-            refused[state.record.consumer].append(state)
-    for name, states in refused.items():
+            failures[state.record.consumer].append(state)
+    for name, states in failures.items():
         with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
-            row = answers.cursor_of(reader, states[0].record)
+            row = resolutions.cursor_of(reader, states[0].record)
             if row is None:
                 continue
             positions = {state.record.event_position for state in states}
             index = cursor_actions.read_index(reader, name, indexes)
             passed = cursor_actions.read_lasts(reader, name, positions, index)
             positions -= {position for position, last in passed.items() if last.action == "dismiss"}
-            readable = {position for position, _ in answers.readable_events(reader, row.stream, positions)}
+            readable = {position for position, _ in resolutions.readable_events(reader, row.stream, positions)}
             for state in states:
                 if state.record.event_position in readable:
                     yield state, passed.get(state.record.event_position)
@@ -107,11 +107,11 @@ def _consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Ind
     state = ledger.read_effect(reader, encode_key(key))
     if state is None:
         return None
-    row = answers.cursor_of(reader, state.record)
+    row = resolutions.cursor_of(reader, state.record)
     if row is None:
         return None
     name, position = state.record.consumer, state.record.event_position
-    event = answers.readable_event(reader, row, position)
+    event = resolutions.readable_event(reader, row, position)
     if event is None:
         return ConsumedEvent(name, position, "gone")
     later_events = read_stream(reader, event.stream)[1] - event.sequence
@@ -129,9 +129,9 @@ def event_position(reader: _store.Reader, key: Key) -> int:
     return state.record.event_position if state is not None and state.record.consumer else 0
 
 
-def refused_in_a_row(reader: _store.Reader, cursors: list[CursorStatus]) -> list[str]:
+def failing_in_a_row(reader: _store.Reader, cursors: list[CursorStatus]) -> list[str]:
     """Return `Status.refused_in_a_row`. All consumers count together, so one tenant's dead endpoint is left out."""
-    runs = _refusal_times(_read_recent(reader))
+    runs = _failure_times(_read_recent(reader))
     starts = {name: times[-_RUN_MIN] for name, times in runs.items() if len(times) >= _RUN_MIN}
     names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=start)]
     # "orders" adds nothing to "orders charge".
@@ -153,7 +153,7 @@ def _read_recent(reader: _store.Reader) -> list[_store.Row]:
     return []
 
 
-def _refusal_times(rows: list[_store.Row]) -> dict[str, list[int]]:
+def _failure_times(rows: list[_store.Row]) -> dict[str, list[int]]:
     """Return the times of the refusals under each name since its last success or answer."""
     runs: dict[str, list[int]] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()
