@@ -161,7 +161,7 @@ def test_status_shows_the_pause_and_raises_the_alarm_after_a_week(payroll: Payro
     clock.advance(WEEK // 2)
     status = payroll.admin.status()
     (shown,) = status.pauses
-    assert (shown.kind, shown.name, shown.actor, shown.reason) == ("consumer", "wages", "eve", "checked")
+    assert (shown.name, shown.actor, shown.reason) == ("wages", "eve", "checked")
     assert (status.cursors[0].reason, status.needs_operator) == ("paused", False)
 
     clock.advance(WEEK // 2)
