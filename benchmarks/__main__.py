@@ -15,23 +15,23 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from benchmarks.measure import CHECKOUT, Options, hide_creation_warnings
+from benchmarks.support.measure import CHECKOUT, Options, hide_creation_warnings
 
 SUITES = {
-    "local": "local",
+    "local": "overview.suite",
     "kill": "kill.suite",
-    "unit": "unit.suite",
-    "events": "events.suite",
-    "order": "order",
-    "tail": "tail",
-    "tenants": "tenants",
-    "blocked": "blocked.suite",
-    "recover": "recover.suite",
-    "timers": "timers.suite",
-    "forget": "forget",
-    "mirror": "mirror",
-    "lock": "lock",
-    "standby": "standby.suite",
+    "unit": "latency.requests.part",
+    "events": "throughput.events.part",
+    "order": "throughput.order",
+    "tail": "latency.tail",
+    "tenants": "latency.tenants",
+    "blocked": "scale.blocked.part",
+    "recover": "regressions.recover.part",
+    "timers": "scale.timers.part",
+    "forget": "scale.forget",
+    "mirror": "throughput.mirror",
+    "lock": "throughput.lock",
+    "standby": "regressions.standby.part",
 }
 """The module of each suite."""
 DEFAULT_SUITE = "local"

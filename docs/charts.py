@@ -76,7 +76,7 @@ class Column(NamedTuple):
 
 def render(results: pathlib.Path) -> str:
     """Return the chart for a directory of results."""
-    events = (results / "events.md").read_text(encoding="utf-8")
+    events = (results / "throughput" / "events.md").read_text(encoding="utf-8")
     stores = list(event_columns(events))
     peers = [find(r"(eventsourcing \S+) uses", events), "The same with functions"]
     elements = [*header(peers), *grid(stores, HEADER_HEIGHT)]

@@ -1,1 +1,1 @@
-"""What a provider counts after a service was killed during a charge and restarted."""
+"""Will a crash charge my customer twice?"""

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.kill.bank import CASES, Bank
-from benchmarks.measure import Options, installed_version, print_table, progress
+from benchmarks.support.measure import Options, installed_version, print_table, progress
 
 PEERS = {"dbos": "DBOS", "eventsourcing": "`eventsourcing`"}
 TIMEOUT_SECONDS = 120

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from benchmarks.events.peer import followers_with_backlog
-from benchmarks.events.systems import open_store
-from benchmarks.instant import EQUAL_PEER, SHARING_PEER
+from benchmarks.overview.instant import EQUAL_PEER, SHARING_PEER
+from benchmarks.support.peer import followers_with_backlog
+from benchmarks.support.systems import open_store
 
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]

@@ -6,7 +6,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from benchmarks.forget import LAYOUTS, Sender
+from benchmarks.scale.forget import LAYOUTS, Sender
 from tests.support.postgres import sql
 
 BODIES = [{"order": 1}]

@@ -1,4 +1,4 @@
-"""What a command and the consumer read from PostgreSQL to repair a group. `benchmarks.repair` measures the time."""
+"""What a command and the consumer read from PostgreSQL to repair a group. The benchmark `scale.repair` times it."""
 
 from collections import Counter
 from collections.abc import Callable

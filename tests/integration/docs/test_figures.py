@@ -2,7 +2,7 @@
 
 import re
 
-from benchmarks.measure import two_digits
+from benchmarks.support.measure import two_digits
 from tests.integration.docs.pages import ROOT
 
 COMPARISON = "docs/start/comparison.md"
@@ -40,13 +40,15 @@ def measured_version(*suites: str) -> str:
 
 
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
-    assert f"were measured with {measured_version('default', 'tenants', 'tail', 'recover')} " in prose(COMPARISON)
-    assert f"With {measured_version('mirror')}, five seconds" in prose(COMPARISON)
-    assert f"measured with {measured_version('lock')} in short runs" in prose(COMPARISON)
+    version = measured_version("overview", "latency/tenants", "latency/tail", "regressions/recover")
+
+    assert f"were measured with {version} " in prose(COMPARISON)
+    assert f"With {measured_version('throughput/mirror')}, five seconds" in prose(COMPARISON)
+    assert f"measured with {measured_version('throughput/lock')} in short runs" in prose(COMPARISON)
 
 
 def test_delays_beside_failing_tenants_match() -> None:
-    *rows, _thread_pool = saved("tenants", "A few failing tenants")
+    *rows, _thread_pool = saved("latency/tenants", "A few failing tenants")
     results = [[system, median, tail, threads] for system, median, tail, _, threads, *_ in rows]
     _, median, tail, _ = results[0]
 
@@ -56,7 +58,7 @@ def test_delays_beside_failing_tenants_match() -> None:
 
 
 def test_delays_with_slow_effects_match() -> None:
-    ours, theirs = [row for row in saved("tail", "A few slow effects") if row[1] == "0.2%"]
+    ours, theirs = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
 
     assert f"median delay was {ours[2]} ms, against {theirs[2]} in" in prose(COMPARISON)
     assert f"99th percentile was {ours[4]} ms, against {theirs[4]}." in prose(COMPARISON)
@@ -66,7 +68,7 @@ def test_every_ratio_to_the_previous_release_is_quoted() -> None:
     quoted = table(COMPARISON, "### Backlogs since")
 
     for column, store in enumerate(["## LMDB", "## PostgreSQL"], start=1):
-        medians = {row[0]: row[3].split("**")[1] for row in saved("recover", store)}
+        medians = {row[0]: row[3].split("**")[1] for row in saved("regressions/recover", store)}
         assert {row[0]: row[column] for row in quoted} == medians
 
 
@@ -81,32 +83,32 @@ def test_charges_after_a_kill_match() -> None:
 
 
 def test_sustained_rate_matches() -> None:
-    rate = saved("default", "Sustained")[0][-1]
+    rate = saved("overview", "Sustained")[0][-1]
 
     assert f"completed {rate} effects per second" in prose(COMPARISON)
 
 
 def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
     quoted = table(COMPARISON, "### Effects that take time")
-    results = saved("default", "An ordered backlog")
+    results = saved("overview", "An ordered backlog")
 
     assert [(*row[:3], figure(row[-1])) for row in quoted] == [(*row[:3], figure(row[-1])) for row in results]
 
 
 def test_every_ratio_with_equal_work_is_quoted() -> None:
-    results = [[*row[:2], *map(figure, row[-2:])] for row in saved("default", "Equal work")]
+    results = [[*row[:2], *map(figure, row[-2:])] for row in saved("overview", "Equal work")]
 
     assert table(COMPARISON, "### With equal work") == results
 
 
 def test_price_of_a_mirror_matches() -> None:
-    alone, shared = (row[-1].split("**")[1] for row in saved("default", "The price of a mirror"))
+    alone, shared = (row[-1].split("**")[1] for row in saved("overview", "The price of a mirror"))
 
     assert f"took {alone} times as long for one caller, and {shared} times" in prose(COMPARISON)
 
 
 def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
-    alone, shared = (float(figure(row[-1])) for row in saved("mirror", "The price of a mirror"))
+    alone, shared = (float(figure(row[-1])) for row in saved("throughput/mirror", "The price of a mirror"))
 
     assert f"five seconds for each case gave {alone} and {shared}." in prose(COMPARISON)
 
@@ -114,4 +116,4 @@ def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
 def test_ceilings_are_among_the_saved_ones() -> None:
     [events] = re.findall(r"ceiling of (\S+) events per second for one caller, and (\S+) for", prose(COMPARISON))
 
-    assert set(events) <= {figure(row[4]) for row in saved("lock", "Events")}
+    assert set(events) <= {figure(row[4]) for row in saved("throughput/lock", "Events")}

@@ -1,0 +1,160 @@
+"""Send commands to one system, time their effects and rows, and check them. This runs in the system's process."""
+
+import importlib
+import logging
+import sqlite3
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+THREADS = 8
+CREATE_TABLE = "CREATE TABLE IF NOT EXISTS guests (number integer)"
+"""The table has no key, so that the check finds a repeated row."""
+_WAIT_SECONDS_MAX = 60
+SETTLE_SECONDS = 0.1
+"""The time for a system to record the outcomes of the last effects."""
+
+
+class Case(NamedTuple):
+    """A load. A caller that `waits` sends no command until the previous unit is complete."""
+
+    name: str
+    units: int
+    waits: bool = False
+    interval_seconds: float = 0
+    effect_seconds: float = 0
+
+
+class Result(NamedTuple):
+    """Units per second, each unit's delay in seconds, and the CPU seconds per unit."""
+
+    rate: float
+    delays: list[float]
+    client_cpu: float
+    server_cpu: float
+
+
+class Observer:
+    """The mail provider, and the times at which each unit got its effect and its row."""
+
+    def __init__(self) -> None:
+        self.effect_seconds = 0.0
+        self.units = 0
+        self.mails: list[int] = []
+        self._mailed_at: list[Future[float]] = []
+        self._stored_at: list[Future[float]] = []
+
+    def new_units(self, count: int) -> range:
+        """Return unused numbers."""
+        first = self.units
+        self.units += count
+        self._mailed_at += [Future() for _ in range(count)]
+        self._stored_at += [Future() for _ in range(count)]
+        return range(first, self.units)
+
+    def mail(self, number: int) -> None:
+        """Perform a unit's effect."""
+        if self.effect_seconds:
+            time.sleep(self.effect_seconds)
+        self.mails.append(number)
+        self._mailed_at[number].set_result(time.perf_counter())
+
+    def note_row(self, number: int) -> None:
+        """Note that a unit's row has been committed."""
+        self._stored_at[number].set_result(time.perf_counter())
+
+    def wait(self, number: int) -> float:
+        """Wait for a unit's effect and row, and return the time of the later one."""
+        return max(self.wait_for_each(number))
+
+    def wait_for_each(self, number: int) -> tuple[float, float]:
+        """Wait for a unit's effect and row, and return both times."""
+        mailed_at = self._mailed_at[number].result(_WAIT_SECONDS_MAX)
+        stored_at = self._stored_at[number].result(_WAIT_SECONDS_MAX)
+        return mailed_at, stored_at
+
+
+def prepare_process(checkout: Path) -> None:
+    """Import the library from a checkout, and turn off the log lines of all systems, except for errors."""
+    logging.disable(logging.WARNING)
+    sys.stdout = sys.stderr
+    sys.path.insert(0, str(checkout))
+    for package in ("recovery", "journal"):
+        imported = Path(importlib.import_module(package).__path__[0])
+        if imported != checkout / package:
+            raise RuntimeError(f"the benchmark imported {imported} instead of the library in {checkout}")
+    del sys.path[0]
+
+
+def connect(location: str) -> Any:
+    """Connect to the read model's database, which is SQLite if `location` is a directory."""
+    if location.startswith("postgresql:"):
+        import psycopg
+
+        return psycopg.connect(location)
+    db = sqlite3.connect(Path(location, "guests.db"), check_same_thread=False)
+    db.execute("PRAGMA journal_mode = WAL")
+    db.execute("PRAGMA synchronous = FULL")
+    return db
+
+
+def run_round(
+    library: str, location: str, cases: Sequence[Case], server_cpu: Callable[[], float]
+) -> dict[Case, Result]:
+    """Start a library's service in an empty location, warm it up, and measure each case."""
+    cases = [Case("Warm-up", 4 * THREADS), *cases]
+    with serving(library, location) as (book, observer):
+        return {case: _measure(case, book, observer, server_cpu) for case in cases}
+
+
+@contextmanager
+def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], object], Observer]]:
+    """Run a library's service, and provide its command. Afterwards, check that each unit has one effect and one row."""
+    with closing(connect(location)) as db:
+        db.execute(CREATE_TABLE)
+        db.commit()
+
+    observer = Observer()
+    module = importlib.import_module(f"benchmarks.latency.requests.with_{library}")
+    with module.service(location, observer) as book:
+        yield book, observer
+
+    with closing(connect(location)) as db:
+        rows = [number for (number,) in db.execute("SELECT number FROM guests")]
+    units = observer.units
+    for kind, numbers in (("effect", observer.mails), ("row", rows)):
+        if sorted(numbers) != list(range(units)):
+            raise RuntimeError(f"{library} did not produce one {kind} for each of {units} units: {sorted(numbers)}")
+
+
+def _measure(case: Case, book: Callable[[int], object], observer: Observer, server_cpu: Callable[[], float]) -> Result:
+    observer.effect_seconds = case.effect_seconds
+    numbers = observer.new_units(case.units)
+    server_before = server_cpu()
+    client_before = time.process_time()
+    started = time.perf_counter()
+
+    def send(number: int) -> float:
+        """Run a command, and return the time from which its delay counts."""
+        due = time.perf_counter()
+        if case.interval_seconds:  # A command that is sent late must not hide the stall that delayed it.
+            due = started + (number - numbers.start) * case.interval_seconds
+            time.sleep(max(due - time.perf_counter(), 0))
+        book(number)
+        if case.waits:
+            observer.wait(number)
+        return due
+
+    with ThreadPoolExecutor(1 if case.waits else THREADS) as callers:
+        due_times = list(callers.map(send, numbers))
+    delays = [observer.wait(number) - due for number, due in zip(numbers, due_times, strict=True)]
+    seconds = max(time.perf_counter() - started, case.units * case.interval_seconds)
+
+    time.sleep(SETTLE_SECONDS)
+    client_seconds = time.process_time() - client_before
+    server_seconds = server_cpu() - server_before
+    return Result(case.units / seconds, delays, client_seconds / case.units, server_seconds / case.units)

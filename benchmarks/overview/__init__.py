@@ -1,0 +1,1 @@
+"""How fast is the journal on my machine? This is the default suite."""

@@ -1,0 +1,1 @@
+"""Is this version slower than the one I use?"""

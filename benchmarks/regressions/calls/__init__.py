@@ -1,0 +1,1 @@
+"""The CPU time of single calls, compared with an earlier version."""

@@ -1,0 +1,1 @@
+"""What happens as my journal grows?"""

@@ -1,0 +1,1 @@
+"""How many events per second can one journal handle?"""
