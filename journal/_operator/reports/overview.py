@@ -37,7 +37,7 @@ from journal._store import (
 from journal._timers.reports import summarize
 from journal.values.admin import CursorStatus, Pause, RunningCall, Status, UnconfirmedRestore
 
-_UNCHECKED_SECONDS: Final = 300
+UNCHECKED_SECONDS_MAX: Final = 300
 """The age at which a held outbox entry needs an operator. A restart of the service takes less."""
 
 
@@ -68,6 +68,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     # A consumer that has finished since the count above would otherwise look as if it had left those effects behind.
     was_any_recovered = missing > 0 and store.count(LOGGED_EFFECTS) < lost
     is_catching_up = was_any_recovered or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
+    # When you add a problem, give it a name in `headline` too.
     problems = (
         missing > 0 and not is_catching_up,
         has_alarm(timers),
@@ -77,7 +78,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
         len(uncertain) > 0,
         duplicates > 0,
         refused > 0,
-        unchecked > 0 and unchecked_seconds >= _UNCHECKED_SECONDS,
+        unchecked > 0 and unchecked_seconds >= UNCHECKED_SECONDS_MAX,
         unconfirmed is not None,
         is_full,
         mirror_problem is not None,

@@ -51,8 +51,12 @@ class TimerProblem(NamedTuple):
 
 def has_alarm(summary: TimerStatus) -> bool:
     """Return whether a timer is failing, held or late, or a queue is damaged."""
-    is_late = summary.late_seconds >= _LATE_SECONDS_MAX  # This includes a timer that holds all others.
-    return is_late or summary.failing > 0 or summary.held > 0 or summary.has_damaged_queue
+    return is_late(summary) or summary.failing > 0 or summary.held > 0 or summary.has_damaged_queue
+
+
+def is_late(summary: TimerStatus) -> bool:
+    """Return whether the earliest timer is late enough to need an operator. It may be holding all others."""
+    return summary.late_seconds >= _LATE_SECONDS_MAX
 
 
 def find_problems(status: Status) -> Iterator[TimerProblem]:
@@ -64,7 +68,7 @@ def find_problems(status: Status) -> Iterator[TimerProblem]:
             f"The command that rebuilds the queue also releases any held timers. {_clock_advice(status)}"
         )
         yield TimerProblem("corrupt", "The queue of timers is damaged", advice, [], "release")
-    if summary.earliest is not None and summary.late_seconds >= _LATE_SECONDS_MAX:
+    if summary.earliest is not None and is_late(summary):
         yield _late_problem(status, summary.earliest)
     if summary.held:
         title = f"Held timers ({format_count(summary.held, 'stream')})"

@@ -1,0 +1,76 @@
+"""The sentence that sums up a status. The command line and the web interface both start with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from journal._codec.text import format_count
+from journal._consumers.repairs.cursor_actions import needs_operator
+from journal._operator.reports.cursors import consumer_state
+from journal._operator.reports.overview import UNCHECKED_SECONDS_MAX
+from journal._operator.reports.timers import is_late
+from journal.values.admin import Status
+
+
+def headline(status: Status, permanent_failures: int = 0) -> str:
+    """Summarize what needs an operator or, if nothing does, what is worth knowing.
+
+    Args:
+        status: The status to summarize.
+        permanent_failures: The number of the consumers' permanent failures, which a `Status` doesn't include.
+    """
+    if status.needs_operator:
+        return f"Action required: {', '.join(_problems(status))}."
+    if status.is_catching_up:
+        return "The restore is not finished: consumers are catching up."
+    if warnings := ", ".join(_warnings(status, permanent_failures)):
+        return f"No action required: {warnings}."
+    return "No action required."
+
+
+def _problems(status: Status) -> Iterator[str]:
+    """Name each reason for which `overview.status` sets `needs_operator`."""
+    if status.restore_unconfirmed:
+        yield "unconfirmed restore"
+    if status.is_full:
+        yield "journal full"
+    if status.mirror_problem:
+        yield "mirror problem"
+
+    yield from _count(status.uncertain, "uncertain effect")
+    yield from _count(len(status.hung_effects), "hung effect")
+    yield from _count(status.duplicates, "duplicate effect")
+    if status.missing_effects and not status.is_catching_up:
+        yield f"{format_count(status.missing_effects, 'effect')} missing since the restore"
+    if status.refused_in_a_row:
+        yield "repeated permanent failures"
+
+    yield from _count(sum(cursor.is_stuck for cursor in status.cursors), "stuck consumer")
+    skipped = [event for cursor in status.cursors for event in cursor.skipped]
+    if status.long_skipped or any(needs_operator(event) for event in skipped):
+        yield format_count(len(skipped), "skipped event")
+
+    yield from _count(status.timers.failing, "failing timer")
+    yield from _count(status.timers.held, "held timer")
+    if is_late(status.timers):
+        yield "late timers"
+    if status.timers.has_damaged_queue:
+        yield "damaged timer queue"
+
+    if status.refused:
+        yield "refused outbox entries"
+    if status.outbox_seconds >= UNCHECKED_SECONDS_MAX:
+        yield "waiting outbox entries"
+
+
+def _warnings(status: Status, permanent_failures: int) -> Iterator[str]:
+    states = [consumer_state(cursor) for cursor in status.cursors]
+    yield from _count(states.count("delayed"), "delayed consumer")
+    yield from _count(states.count("paused"), "paused consumer")
+    yield from _count(sum(len(cursor.skipped) for cursor in status.cursors), "skipped event")
+    yield from _count(permanent_failures, "permanent failure")
+
+
+def _count(count: int, noun: str) -> Iterator[str]:
+    if count:
+        yield format_count(count, noun)
