@@ -9,8 +9,8 @@ import sys
 import tempfile
 from collections import Counter
 
-from tests.faults.operations.deployments.campaign import WAYS, Deployment, Outcome, concerns
 from tests.faults.operations.deployments.changes import HURRIED, SAFE, Change
+from tests.faults.operations.deployments.deployment import WAYS, Deployment, Outcome, concerns
 from tests.support.postgres import Cluster, cluster_root, sql, with_schema
 
 

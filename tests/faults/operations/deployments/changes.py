@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.faults.operations.deployments.campaign import Outcome
+from tests.faults.operations.deployments.deployment import Outcome
 
 Edits = dict[str, str]
 """Replacements, which are applied in order and to every occurrence."""

@@ -16,7 +16,7 @@ from msgspec import Struct
 import journal
 from journal import Committed, Intent, Journal, Reducer, Transaction
 from journal.contrib import sql
-from tests.faults.operations.deployments.world import provider
+from tests.faults.operations.deployments.provider import provider
 
 EXPECTED_CALLS = ["invoice 750", "reserve", "charge 130"]
 EXPECTED_STATE = 650

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from tests.conftest import ROOT
-from tests.faults.operations.deployments.campaign import Outcome
 from tests.faults.operations.deployments.changes import HURRIED, SAFE
+from tests.faults.operations.deployments.deployment import Outcome
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
 

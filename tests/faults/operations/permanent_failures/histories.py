@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from journal.testing import ManualClock
-from tests.faults.operations.permanent_failures.provider import Answer, Lookup
 from tests.faults.operations.permanent_failures.shop import KILL, RETRY_SECONDS, Shop, World, serve_until_killed
+from tests.faults.operations.provider import Answer, Lookup
 from tests.support.processes import KILLED, Processes
 
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")

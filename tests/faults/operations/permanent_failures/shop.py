@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import journal
 from journal import Committed, EffectFailedError, Intent, current_attempt
 from journal.testing import ManualClock
-from tests.faults.operations.permanent_failures.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
+from tests.faults.operations.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
 from tests.support.processes import crash, send_to_parent
 from tests.support.stubs import RecordingLogger
 

@@ -5,7 +5,7 @@ import enum
 from collections import Counter
 
 from tests.faults.operations.deployments.process import Process, Release
-from tests.faults.operations.deployments.world import ledger
+from tests.faults.operations.deployments.provider import ledger
 
 WAYS = ("stop and start", "rolling", "rollback")
 
