@@ -1,1 +1,1 @@
-"""Enumerates the answers of a provider that can refuse a charge which it has already made."""
+"""Enumerates the histories of a charge whose retry can fail permanently although an earlier attempt has succeeded."""

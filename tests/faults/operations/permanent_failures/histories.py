@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from journal.testing import ManualClock
 from tests.faults.operations.permanent_failures.shop import KILL, RETRY_SECONDS, Shop, World, serve_until_killed
-from tests.faults.operations.provider import Answer, Lookup
+from tests.faults.operations.provider import Fate, Lookup
 from tests.support.processes import KILLED, Processes
 
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")
@@ -34,7 +34,7 @@ def explore(
         route: One of `ROUTES`.
         location: An unused location.
         processes: Starts the processes that are killed.
-        share: The probability of following each other answer or lookup. The sample is the same in each run.
+        share: The probability of following each other fate or lookup. The sample is the same in each run.
         kill_share: The same for each kill.
     """
     chance = random.Random(1)
@@ -83,7 +83,7 @@ class Runner:
 
 
 def _judge(world: World, ending: str) -> str:
-    payments = world.provider.count_payments()
+    payments = world.provider.count_deliveries()
     if payments > 1:
         return "repeated"
     if world.has_resent:
@@ -91,8 +91,8 @@ def _judge(world: World, ending: str) -> str:
     if ending == "failed" and payments:
         return "hidden"
     if ending == "accepted" and not payments:
-        has_missed_decline = Answer.DECLINE in world.choices and not world.has_seen_refusal
-        return "misled" if world.lookup is Lookup.BROAD and has_missed_decline else "unpaid"
+        has_missed_decline = Fate.DECLINE in world.choices and not world.has_seen_failure
+        return "misled" if world.lookup is Lookup.ANY_STATUS and has_missed_decline else "unpaid"
     if ending in ("accepted", "failed"):
         return "right"
     if ending != "uncertain":
@@ -101,12 +101,12 @@ def _judge(world: World, ending: str) -> str:
 
 
 def _is_ambiguous(world: World, payments: int) -> bool:
-    """Return whether the answers that the journal has received leave open what has happened."""
-    if world.lookup in (Lookup.UNSURE, Lookup.BLIND):
+    """Return whether the responses that the journal has received leave open what has happened."""
+    if world.lookup in (Lookup.QUERYABLE, Lookup.BLIND):
         return True
-    if not world.has_seen_refusal:
+    if not world.has_seen_failure:
         return False
     # The journal cannot tell whether a lookup has returned a paid charge or a declined one.
-    if world.lookup is Lookup.BROAD and Answer.DECLINE in world.choices:
+    if world.lookup is Lookup.ANY_STATUS and Fate.DECLINE in world.choices:
         return True
     return payments > 0

@@ -5,10 +5,12 @@ from collections.abc import Sequence
 import journal
 from journal import Committed, EffectFailedError, Intent, current_attempt
 from journal.testing import ManualClock
-from tests.faults.operations.provider import GRACE_SECONDS, Answer, Lookup, Provider, RefusedError
+from tests.faults.operations.provider import GRACE_SECONDS, Fate, Lookup, PermanentError, Provider
 from tests.support.processes import crash, send_to_parent
 from tests.support.stubs import RecordingLogger
 
+FATES = (Fate.SUCCEED, Fate.LOSE_RESPONSE, Fate.LOSE_REQUEST, Fate.ARRIVE_LATE, Fate.DECLINE, Fate.ACCOUNT_CLOSED)
+LOOKUPS = (Lookup.AUTHORITATIVE, Lookup.QUERYABLE, Lookup.BLIND, Lookup.ANY_STATUS)
 ATTEMPTS = 3
 RETRY_SECONDS = 10
 ROUTES = ("recover", "saga")
@@ -24,9 +26,9 @@ class World:
     """Everything about one order that survives a kill, apart from the journal.
 
     Attributes:
-        choices: The answers, the lookup and the kill so far. After those of `script`, each is the first option.
+        choices: The fates, the lookup and the kill so far. After those of `script`, each is the first option.
         branches: The scripts that would have chosen another option after `script`.
-        has_seen_refusal: Whether the journal has received a refusal, and has had the time to record it.
+        has_seen_failure: Whether the journal has received a permanent failure, and has had the time to record it.
     """
 
     def __init__(self, order: str, now: int, script: Sequence[str]) -> None:
@@ -39,26 +41,26 @@ class World:
         self.attempts = 0
         self.lookup: Lookup | None = None
         self.was_killed = False
-        self.has_seen_refusal = False
+        self.has_seen_failure = False
         self.has_resent = False
 
     def charge(self) -> str:
         self.attempts += 1
         self.may_die("before-request")
-        self.has_resent |= self.has_seen_refusal
-        answer = Answer(self._choose(list(Answer))) if self.attempts <= ATTEMPTS else Answer.SUCCEED
+        self.has_resent |= self.has_seen_failure
+        fate = Fate(self._choose(FATES)) if self.attempts <= ATTEMPTS else Fate.SUCCEED
         try:
-            status = self.provider.charge(current_attempt().idempotency_key, answer)
-        except (RefusedError, TimeoutError) as error:
+            status = self.provider.send(current_attempt().idempotency_key, fate)
+        except (PermanentError, TimeoutError) as error:
             self.may_die("before-record")
-            self.has_seen_refusal |= isinstance(error, RefusedError)
+            self.has_seen_failure |= isinstance(error, PermanentError)
             raise
         self.may_die("before-record")
         return status
 
     def look_up(self) -> str | None:
         if self.lookup is None:
-            self.lookup = Lookup(self._choose(list(Lookup)))
+            self.lookup = Lookup(self._choose(LOOKUPS))
             self.may_die("in-lookup")
         return self.provider.look_up(current_attempt().idempotency_key, self.lookup)
 
@@ -133,7 +135,7 @@ class Shop:
             run=self._world.charge,
             reconcile=self._world.look_up,
             idempotent=WINDOW_SECONDS,
-            permanent=RefusedError,
+            permanent=PermanentError,
             on_permanent_failure=cancel if self._route == "saga" else None,
         )
         return [intent]

@@ -1,4 +1,4 @@
-"""With a lookup, no refusal hides a charge, and no declined charge is accepted."""
+"""With a lookup, no permanent failure hides a charge, and no declined charge is accepted."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -18,16 +18,16 @@ from tests.support.processes import Processes
 for_each_route = pytest.mark.parametrize("route", ROUTES)
 
 EXAMPLES = {
-    "lose-response refuse exact": ("uncertain", "operator"),
-    "arrive-late refuse exact": ("uncertain", "operator"),
-    "lose-request decline exact": ("failed", "right"),
-    "lose-request decline unsure": ("uncertain", "operator"),
-    "lose-request decline broad": ("uncertain", "operator"),
-    "succeed kill-before-record refuse exact": ("uncertain", "operator"),
-    "decline kill-before-record decline exact": ("failed", "right"),
-    "lose-request lose-request decline exact kill-in-lookup": ("failed", "right"),
-    "lose-response refuse blind": ("uncertain", "operator"),
-    "lose-request lose-request decline kill-before-record broad": ("accepted", "misled"),
+    "lose-response account-closed authoritative": ("uncertain", "operator"),
+    "arrive-late account-closed authoritative": ("uncertain", "operator"),
+    "lose-request decline authoritative": ("failed", "right"),
+    "lose-request decline queryable": ("uncertain", "operator"),
+    "lose-request decline any-status": ("uncertain", "operator"),
+    "succeed kill-before-record account-closed authoritative": ("uncertain", "operator"),
+    "decline kill-before-record decline authoritative": ("failed", "right"),
+    "lose-request lose-request decline authoritative kill-in-lookup": ("failed", "right"),
+    "lose-response account-closed blind": ("uncertain", "operator"),
+    "lose-request lose-request decline kill-before-record any-status": ("accepted", "misled"),
 }
 """The ending and the verdict of some histories. The last one is a known limit."""
 
@@ -66,7 +66,7 @@ def test_sample_with_kills_breaks_no_rule(
 
 
 @pytest.mark.slow(nightly=True)
-def test_refusal_that_is_final_at_once_hides_a_charge(
+def test_permanent_failure_that_is_final_at_once_hides_a_charge(
     tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     release = endings.release
@@ -79,4 +79,6 @@ def test_refusal_that_is_final_at_once_hides_a_charge(
 
     monkeypatch.setattr(endings, "release", fail_at_once)
 
-    assert ("hidden", "lose-response refuse") in violations(explore("recover", str(tmp_path), processes, kill_share=0))
+    assert ("hidden", "lose-response account-closed") in violations(
+        explore("recover", str(tmp_path), processes, kill_share=0)
+    )

@@ -6,12 +6,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.faults.operations.restores.enumeration.provider import LOOKUPS, Answer
+from tests.faults.operations.provider import Fate, Lookup
 from tests.faults.operations.restores.enumeration.shop import ROUTES, Kind, Shop
 
 History = tuple[str, ...]
-"""Each step is the `Answer` to a call, or one of `ACTIONS`."""
+"""Each step is the `Fate` of a request, or one of `ACTIONS`."""
 
+FATES = (Fate.SUCCEED, Fate.SOLD_OUT, Fate.DO_NOTHING, Fate.LOSE_RESPONSE, Fate.LOSE_REQUEST)
+LOOKUPS: dict[str, list[str]] = {
+    "plain": ["none", Lookup.QUERYABLE, Lookup.AUTHORITATIVE, Lookup.ANY_ORDER],
+    "idempotent": ["none", Lookup.ANY_ORDER],
+    "expiring": ["none", Lookup.QUERYABLE, Lookup.AUTHORITATIVE],
+}
+"""The lookups that are tried with each guarantee."""
 KINDS = [
     Kind(route, guarantee, lookup)
     for route in ROUTES
@@ -27,7 +34,7 @@ ACTIONS = {
     "change": Shop.change,
 }
 VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed")
-LIMITS = ("misled", "refused-unused")
+LIMITS = ("misled", "needless-conflict")
 ROUNDS_MAX = 6
 
 
@@ -54,7 +61,7 @@ def explore(kind: Kind, length: int, directory: Path, history: History = ()) -> 
 
 def _is_worth_ending(history: History) -> bool:
     # No restore would use a final backup, and `run` has already ended the shorter history with a successful call.
-    return "restore" in history and history[-1] not in {"back-up", Answer.SUCCEED}
+    return "restore" in history and history[-1] not in {"back-up", Fate.SUCCEED}
 
 
 def run(kind: Kind, history: History, directory: Path) -> Result:
@@ -78,7 +85,7 @@ def _take(shop: Shop, step: str) -> None:
     if step in ACTIONS:
         ACTIONS[step](shop)
     else:
-        shop.call(Answer(step))
+        shop.call(Fate(step))
 
 
 def _possible_actions(shop: Shop) -> list[str]:
@@ -95,54 +102,54 @@ def _possible_actions(shop: Shop) -> list[str]:
 
 
 def _possible_calls(shop: Shop) -> list[str]:
-    """Make a call that succeeds, and return the answers that could have made a difference to it."""
+    """Make a call that succeeds, and return the fates that could have made a difference to it."""
     head = shop.j.head()
     requests = len(shop.provider.requests)
-    shop.call(Answer.SUCCEED)
+    shop.call(Fate.SUCCEED)
     if len(shop.provider.requests) == requests:
-        return [] if shop.j.head() == head else [Answer.SUCCEED]
+        return [] if shop.j.head() == head else [Fate.SUCCEED]
     if shop.kind.route == "intent":  # This intent declares no permanent failures.
-        return [answer for answer in Answer if answer is not Answer.DECLINE]
-    return list(Answer)
+        return [fate for fate in FATES if fate is not Fate.SOLD_OUT]
+    return list(FATES)
 
 
 def _finish(shop: Shop) -> bool:
     """Confirm, call and decide while the provider works. Return whether the order has come to an end."""
     if not shop.is_confirmed:
         shop.confirm()
-        shop.call(Answer.SUCCEED)
+        shop.call(Fate.SUCCEED)
     for _ in range(ROUNDS_MAX):
         if shop.needs_operator():
             shop.decide()
-            if shop.provider.is_refunded:  # The operator has given up the shipment, which stays uncertain.
-                shop.call(Answer.SUCCEED)
+            if shop.is_refunded:  # The operator leaves the shipment of a refunded order uncertain.
+                shop.call(Fate.SUCCEED)
                 return True
         elif shop.has_finished:
             return True
-        shop.call(Answer.SUCCEED)
+        shop.call(Fate.SUCCEED)
     return False
 
 
 def _judge(shop: Shop, history: History, *, has_finished: bool) -> str:
     """Require that the order was either shipped once or refunded."""
-    provider = shop.provider
-    if provider.shipments > 1:
+    shipments = shop.provider.count_deliveries()
+    if shipments > 1:
         return "repeated"
-    if provider.shipments and provider.is_refunded:
+    if shipments and shop.is_refunded:
         return "contradicted"
     if shop.has_called_early:
         return "early"
     if shop.has_mixed_addresses:
         return "mixed"
-    if shop.is_refused:  # If the logs seem to have a gap, even a content that no effect has used must match.
+    if shop.has_conflict:  # If the logs seem to have a gap, even a content that no effect has used must match.
         if shop.shipped_to - {shop.address}:
             return "right"
-        return "refused-unused" if "change" in history else "stuck"
+        return "needless-conflict" if "change" in history else "stuck"
     if not has_finished:
         return "stuck"
-    if provider.shipments or provider.is_refunded:
+    if shipments or shop.is_refunded:
         return "right"
     # Even without a restore, the journal believes a lookup's result for an attempt whose outcome is unknown.
-    if shop.kind.lookup == "broad" and Answer.LOSE_REQUEST in provider.requests:
+    if shop.kind.lookup == Lookup.ANY_ORDER and Fate.LOSE_REQUEST in shop.provider.requests:
         return "misled"
     return "lost"

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import logging
+import math
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -12,17 +13,14 @@ from journal import Accepted, Intent, NotPerformed, current_attempt
 from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUnresolvedError
 from journal.testing import ManualClock
-from tests.faults.operations.restores.enumeration.provider import (
-    RECEIPT,
-    WINDOW_SECONDS,
-    Answer,
-    DeclinedError,
-    Provider,
-)
+from tests.faults.operations.provider import DELIVERED, Fate, Lookup, PermanentError, Provider
 from tests.support.restores import confirm_despite_lost_answers
 
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
+WINDOW_SECONDS = 150
+_MEMORY_SECONDS = {"plain": 0, "idempotent": math.inf, "expiring": WINDOW_SECONDS}
+"""How long the provider ignores a repeated key, for each guarantee."""
 _IDEMPOTENT: dict[str, Any] = {"plain": False, "idempotent": "forever", "expiring": WINDOW_SECONDS}
 
 
@@ -54,12 +52,14 @@ class Shop:
         self.address = "home"
         self.shipped_to: set[str] = set()  # the addresses of all requests, whatever has become of them
         self.has_mixed_addresses = False  # The shipment to one address was sent or looked up for another.
-        self.is_refused = False
+        self.has_conflict = False
+        self.is_refunded = False
         self.decisions = 0
         self._stack = stack
         self._paths = (directory / str(number) for number in itertools.count())
         self._clock = ManualClock()
-        self.provider = Provider(kind.guarantee, kind.lookup, self._clock)
+        self.provider = Provider(self._clock, _MEMORY_SECONDS[kind.guarantee])
+        self._fate = Fate.SUCCEED
         self._log = directory / "shop.log"
         logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other histories
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self._log))))
@@ -68,10 +68,10 @@ class Shop:
         self.j.append("shop", "opened", op_id="opened")  # This gives the backup a time, and the log a line.
         self.back_up()
 
-    def call(self, answer: Answer) -> None:
+    def call(self, fate: Fate) -> None:
         """Repeat the client's request, and run the work that is due."""
         self._clock.advance(CALL_INTERVAL_SECONDS)
-        self.provider.answer = answer
+        self._fate = fate
         self.has_finished = self._request()
 
     def change(self) -> None:
@@ -105,14 +105,15 @@ class Shop:
     def decide(self) -> None:
         """Resolve the uncertain shipment from the provider's ledger."""
         self.decisions += 1
-        if self.provider.is_refunded:  # `NotPerformed` would ship the order.
+        if self.is_refunded:  # `NotPerformed` would ship the order.
             return
         record = self.j.record(ORDER)
         assert record is not None
+        is_shipped = self.provider.count_deliveries() > 0
         Admin(self.j).resolve(
             ORDER,
-            Accepted(RECEIPT) if self.provider.shipments else NotPerformed("not in the ledger"),
-            resend=self.kind.route == "consumer" and not self.provider.shipments,
+            Accepted(DELIVERED) if is_shipped else NotPerformed("not in the ledger"),
+            resend=self.kind.route == "consumer" and not is_shipped,
             expected_position=record.position,
             actor="operator",
             reason="checked",
@@ -128,16 +129,16 @@ class Shop:
             self.j.recover("orders", intents=self._intents, stream="orders", start="beginning", on_uncertain="continue")
             return self._act_on_result()
         stop = self.j.recover(intents=self._intents, stream="orders").stopped
-        self.is_refused = stop is not None and stop.reason == "conflict"
-        return stop is None or self.is_refused
+        self.has_conflict = stop is not None and stop.reason == "conflict"
+        return stop is None or self.has_conflict
 
     def _call_directly(self) -> bool:
         lookup = None if self.kind.lookup == "none" else self._look_up
-        with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed, TimeoutError, DeclinedError):
+        with contextlib.suppress(EffectFailedError, EffectUnresolvedError, NotPerformed, TimeoutError, PermanentError):
             if idempotent := _IDEMPOTENT[self.kind.guarantee]:
-                self.j.run_effect(ORDER, self._send, idempotent=idempotent, permanent=DeclinedError)
+                self.j.run_effect(ORDER, self._send, idempotent=idempotent, permanent=PermanentError)
             else:
-                self.j.effect(ORDER, run=self._send, reconcile=lookup, permanent=DeclinedError)
+                self.j.effect(ORDER, run=self._send, reconcile=lookup, permanent=PermanentError)
         return self._act_on_result()
 
     def _act_on_result(self) -> bool:
@@ -146,7 +147,7 @@ class Shop:
         if record is None:
             return False
         if record.reason == "permanent":
-            self.provider.refund()
+            self._refund()
             return True
         return record.phase == "accepted"
 
@@ -156,22 +157,25 @@ class Shop:
             run=self._send,
             reconcile=None if self.kind.lookup == "none" else self._look_up,
             idempotent=_IDEMPOTENT[self.kind.guarantee],
-            permanent=() if self.kind.route == "intent" else DeclinedError,
-            on_permanent_failure=self._refund if self.kind.route == "saga" else None,
+            permanent=() if self.kind.route == "intent" else PermanentError,
+            on_permanent_failure=self._compensate if self.kind.route == "saga" else None,
         )
         return [intent]
 
-    def _refund(self, _error: EffectFailedError) -> list[Intent]:
-        return [Intent("refund", run=self.provider.refund, idempotent="forever")]
+    def _compensate(self, _error: EffectFailedError) -> list[Intent]:
+        return [Intent("refund", run=self._refund, idempotent="forever")]
+
+    def _refund(self) -> None:
+        self.is_refunded = True
 
     def _send(self) -> str:
         self._note_call()
         self.shipped_to.add(self.address)
-        return self.provider.ship(current_attempt().idempotency_key)
+        return self.provider.send(current_attempt().idempotency_key, self._fate)
 
     def _look_up(self) -> str | None:
         self._note_call()
-        return self.provider.look_up(current_attempt().idempotency_key)
+        return self.provider.look_up(current_attempt().idempotency_key, Lookup(self.kind.lookup))
 
     def _note_call(self) -> None:
         self.has_called_early |= not self.is_confirmed
