@@ -20,6 +20,7 @@ pytest_plugins = [
     "tests.support.small_pages",
     "tests.support.incident",
     "tests.support.locations",
+    "tests.support.rc6",
 ]
 
 ROOT = Path(__file__).resolve().parent.parent

@@ -17,7 +17,6 @@ from journal import Committed, Intent
 from journal.contrib import sql
 from journal.errors import IdentityConflictError, StateErasedError
 from journal.testing import FakeProvider
-from tests.faults.operations.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
 from tests.integration.docs.pages import ROOT, write_files
 from tests.support.interpreter import Interpreter
 
@@ -86,16 +85,6 @@ class ReminderDue:
     pass
 
 
-@pytest.fixture(scope="module")
-def rc6(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("rc6")
-    try:
-        extract(RC6_COMMIT, directory)
-    except MissingReleaseError as error:
-        pytest.skip(str(error))
-    return directory
-
-
 def run_script(library: Path, name: str, *arguments: str) -> str:
     """Run a script with the library in a directory, and return what it prints."""
     environment = os.environ | {"PYTHONPATH": str(library)}
@@ -116,22 +105,22 @@ def intents(event: Committed) -> Iterator[Intent]:
 
 
 def test_moved_service_neither_repeats_nor_loses_an_effect(
-    rc6: Path, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    rc6_source: Path, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "CHANGELOG.md")
     old, new = new_journal_location(), new_journal_location()
 
-    with contextlib.closing(Interpreter(rc6)) as service:
+    with contextlib.closing(Interpreter(rc6_source)) as service:
         service.run(OLD_SERVICE.format(directory=str(tmp_path), location=old, reset=RESET))
         service.run("app.journal.append('bob', Placed(2), op_id='placed')")  # This event doesn't have its job yet.
-        assert "work is unfinished" in run_script(rc6, "export_events.py", old)
+        assert "work is unfinished" in run_script(rc6_source, "export_events.py", old)
         service.run("sleeper = remind.submit('ann', id='ann'); app.recover()")
-        assert "work is unfinished" in run_script(rc6, "export_events.py", old)
+        assert "work is unfinished" in run_script(rc6_source, "export_events.py", old)
         service.run("sleeper.cancel('moved', force=True); app.recover(); app.close()")
-    assert "add --accept-repeats" in run_script(rc6, "export_events.py", old)
+    assert "add --accept-repeats" in run_script(rc6_source, "export_events.py", old)
     assert not Path("events.jsonl").exists()
-    assert run_script(rc6, "export_events.py", old, "--accept-repeats") == ""
+    assert run_script(rc6_source, "export_events.py", old, "--accept-repeats") == ""
     assert "2 events imported" in run_script(ROOT, "import_events.py", new)
 
     sales = sql.ReadModel("sales", lambda: sqlite3.connect("sales.db"), add_sale, reset=RESET)
@@ -153,16 +142,16 @@ def test_moved_service_neither_repeats_nor_loses_an_effect(
 
 
 def test_erased_events_stay_erased_after_the_move(
-    rc6: Path, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    rc6_source: Path, new_journal_location: Callable[[], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "CHANGELOG.md")
     old, new = new_journal_location(), new_journal_location()
-    with contextlib.closing(Interpreter(rc6)) as service:
+    with contextlib.closing(Interpreter(rc6_source)) as service:
         service.run(OLD_SERVICE.format(directory=str(tmp_path), location=old, reset=RESET))
         service.run(ERASE_CUSTOMERS)
 
-    assert run_script(rc6, "export_events.py", old, "--accept-repeats") == ""
+    assert run_script(rc6_source, "export_events.py", old, "--accept-repeats") == ""
     assert "1 events imported" in run_script(ROOT, "import_events.py", new)
     assert "already has events" in run_script(ROOT, "import_events.py", new)  # It would erase Bob's new order.
 

@@ -8,8 +8,9 @@ from pathlib import Path
 
 from tests.faults.operations.repairs.__main__ import add_arguments, run_campaign
 from tests.faults.operations.rollbacks.histories import CURRENT, RC6, SITUATIONS, run_history
-from tests.faults.operations.rollbacks.releases import MissingReleaseError, rc6_processes
+from tests.faults.operations.rollbacks.releases import rc6_processes
 from tests.support.processes import ForkServer
+from tests.support.rc6 import MissingReleaseError
 
 
 def main() -> int:

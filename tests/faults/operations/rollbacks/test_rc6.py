@@ -10,7 +10,6 @@ import pytest
 import journal
 from journal import Intent, Journal
 from journal.errors import JournalBusyError
-from tests.faults.operations.rollbacks.releases import RC6_COMMIT, MissingReleaseError, extract
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError
 from tests.support.postgres import Cluster, connect, sql
@@ -20,13 +19,8 @@ pytestmark = pytest.mark.needs("git history")
 
 
 @pytest.fixture(scope="module")
-def rc6(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Interpreter]:
-    directory = tmp_path_factory.mktemp("rc6")
-    try:
-        extract(RC6_COMMIT, directory)
-    except MissingReleaseError as error:
-        pytest.skip(str(error))
-    with contextlib.closing(Interpreter(directory)) as process:
+def rc6(rc6_source: Path) -> Iterator[Interpreter]:
+    with contextlib.closing(Interpreter(rc6_source)) as process:
         process.run("import journal; assert not hasattr(journal.Journal, 'schedule')")
         yield process
 

@@ -1,25 +1,21 @@
 """Version 1.0.0rc6 and this one continue each other's work while streams are blocked. Nothing is lost or repeated."""
 
-import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.faults.operations.rollbacks.histories import CURRENT, RC6, SITUATIONS, run_history
-from tests.faults.operations.rollbacks.releases import MissingReleaseError, rc6_processes
+from tests.faults.operations.rollbacks.releases import rc6_processes
 from tests.support.processes import Processes
 
 pytestmark = pytest.mark.needs("git history")
 
 
 @pytest.fixture(scope="module")
-def rc6() -> Iterator[Processes]:
-    with contextlib.ExitStack() as stack:
-        try:
-            processes = stack.enter_context(rc6_processes())
-        except MissingReleaseError as error:
-            pytest.skip(str(error))
+def rc6(rc6_source: Path) -> Iterator[Processes]:
+    with rc6_processes(rc6_source) as processes:
         yield processes
 
 
