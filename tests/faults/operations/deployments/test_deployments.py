@@ -29,7 +29,7 @@ def guide_table() -> dict[str, Outcome]:
 
 def campaign(names: list[str], *arguments: str) -> dict[str, Outcome]:
     """Run one way of the campaign in a new process, which has no threads and so can fork."""
-    command = [sys.executable, "-m", "tests.faults.operations.deployments", *arguments]
+    command = [sys.executable, "-m", "tests.faults.operations", "deployments", *arguments]
     command += [f"--change={name}" for name in names]
     result = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
     assert result.returncode == 0, result.stdout
