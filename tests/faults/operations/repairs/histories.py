@@ -11,7 +11,7 @@ from random import Random
 
 import journal
 from journal import Journal
-from tests.faults.operations.repairs.model import Answer, Event, Kind, Model, ViolationError
+from tests.faults.operations.repairs.model import Event, Kind, Model, Response, ViolationError
 from tests.faults.operations.repairs.operators import Operator
 from tests.faults.operations.repairs.rows import Rows
 from tests.faults.operations.repairs.service import THROTTLE_SECONDS, Clock, Request, Shift, serve
@@ -21,7 +21,7 @@ from tests.support.stubs import RecordingLogger
 SHIFTS = 6
 REPAIRS_MAX = 60  # Each fault that the shifts have left can stop one more call of `recover`.
 AFTER_GRACE_SECONDS = 61
-FATES = {"succeed": 64, "refuse": 16, "reject": 4, "throttle": 3, "lose-request": 7, "lose-response": 6}
+FATES = {"succeed": 64, "decline": 16, "reject": 4, "throttle": 3, "lose-request": 7, "lose-response": 6}
 """What becomes of a request, in percent."""
 OUTAGES = ("reject", "throttle", "lose-request", "lose-response")
 """The fates that all requests of one stream can have for several shifts."""
@@ -32,7 +32,7 @@ SITUATIONS = (
     "blocked",
     "waited-behind",
     "ran-past",
-    "at-bound",
+    "at-limit",
     "kill",
     *(f"blocked-before-{reader}" for reader in ("consumer", "single-worker", "recover", "both")),
 )
@@ -60,7 +60,7 @@ def run_history(seed: int, location: str, processes: Processes, service: Service
 
 @dataclass
 class SlowCall:
-    """A call whose answer the provider delays, and the position of the event that was appended meanwhile."""
+    """A call whose response the provider delays, and the position of the event that was appended meanwhile."""
 
     appended: int
     polls_left: int = SLOW_POLLS
@@ -85,7 +85,7 @@ class History:
         self._slow_calls: dict[Request, SlowCall] = {}
         self._kill_share = KILL_SHARE
         self._was_killed = False  # in the last shift
-        self._isolates = False  # whether a consumer with several workers has this shift to itself
+        self._is_concurrent_consumer = False  # whether a consumer with several workers has this shift to itself
         self._unfailed: set[int] = set()  # the events that began in this shift, and have not failed
         self._delays: dict[int, int] = {}  # the `Event.not_before` of each event that this shift has throttled
 
@@ -107,7 +107,7 @@ class History:
             self._work_with_one_worker()
             return
         if scenario == "wide outage":
-            self._reach_bound()
+            self._reach_in_doubt_limit()
         else:
             self._append("a")
             self._work(Shift("consumer", concurrency=8, timeout=None, effects_min=1), has_faults=True)
@@ -122,7 +122,7 @@ class History:
             self._act("skip")
             self._act("retry")
 
-    def _reach_bound(self) -> None:
+    def _reach_in_doubt_limit(self) -> None:
         """Throttle one stream, and lose the responses for more streams than two workers may leave in doubt."""
         self._outages["a"] = "throttle"
         self._append("a")
@@ -174,7 +174,7 @@ class History:
             if shift.route == "consumer":  # Beside `recover`, a new event may start without any reading on.
                 self._note_reading_on(request)
             if has_faults and shift.route != "recover" and shift.concurrency > 1 and self._delay(request):
-                self._service.send(Answer.PENDING)
+                self._service.send(Response.PENDING)
                 continue
             fate = "succeed"
             if has_faults:
@@ -182,12 +182,12 @@ class History:
                 if self._random.random() < 0.2:  # The operator also acts while requests are on their way.
                     self._act()
             fate = self._outages.get(self.model.events[request.position].stream, fate)
-            answer = self._look_up(request, fate) if request.is_lookup else self._perform(request, fate, shift)
+            response = self._look_up(request, fate) if request.is_lookup else self._perform(request, fate, shift)
             self._rows.check()
             if has_faults and self._random.random() < self._kill_share:
-                self._kill(answer)
+                self._kill(response)
                 break
-            self._service.send(answer)
+            self._service.send(response)
         else:
             for position, not_before in self._delays.items():  # Only now are they certain to be stored.
                 if self.model.events[position].is_blocking:
@@ -196,7 +196,7 @@ class History:
 
     def _begin(self, shift: Shift) -> None:
         model = self.model
-        self._isolates = shift.is_concurrent_consumer
+        self._is_concurrent_consumer = shift.is_concurrent_consumer
         self._was_killed = False
         self._slow_calls.clear()
         self._unfailed.clear()
@@ -234,55 +234,55 @@ class History:
                 self.model.trace.append(line)
                 call.polls_left = min(call.polls_left, SLOW_POLLS)
 
-    def _kill(self, answer: Answer) -> None:
-        """Kill the service before it has the answer, or while it acts on it."""
+    def _kill(self, response: Response) -> None:
+        """Kill the service before it has the response, or while it acts on it."""
         is_answered = self._random.random() < 0.4
         if is_answered:
-            self._service.send(answer)
+            self._service.send(response)
             time.sleep(self._random.uniform(0, KILL_DELAY_SECONDS_MAX))
         self._service.kill()
         self._was_killed = True
         self.model.trace.append(f"kill {is_answered=}")
         self._service = self._start_service()
 
-    def _look_up(self, request: Request, fate: str) -> Answer:
+    def _look_up(self, request: Request, fate: str) -> Response:
         event = self.model.events[request.position]
         self.model.trace.append(f"lookup {event.name}.{request.step}: {fate}")
         if fate in ("lose-request", "lose-response"):
-            return Answer.TIMEOUT
+            return Response.TIMEOUT
         event.is_blocking = False
-        return Answer.DONE if event.has_performed(request.step) else Answer.NOT_PERFORMED
+        return Response.DONE if event.has_performed(request.step) else Response.NOT_PERFORMED
 
-    def _perform(self, request: Request, fate: str, shift: Shift) -> Answer:
+    def _perform(self, request: Request, fate: str, shift: Shift) -> Response:
         event = self.model.events[request.position]
         self.model.trace.append(f"{fate} {event.name}.{request.step}")
         self._check(request, shift)
-        event.is_refused = fate == "refuse"
-        event.is_blocking = fate not in ("succeed", "refuse")
+        event.is_declined = fate == "decline"
+        event.is_blocking = fate not in ("succeed", "decline")
         self.model.doubts.discard(event.position)
         self._delays.pop(event.position, None)
-        if event.is_refused:
+        if event.is_declined:
             event.may_be_overtaken = True
             event.is_queued = False
-            return Answer.REFUSED
-        if event.is_blocking and self._isolates:
+            return Response.DECLINED
+        if event.is_blocking and self._is_concurrent_consumer:
             self._note_failure(event, event.kinds[request.step], fate)
         if fate in ("reject", "throttle"):
-            return Answer.NOT_PERFORMED if fate == "reject" else Answer.THROTTLED
+            return Response.NOT_PERFORMED if fate == "reject" else Response.THROTTLED
         if fate != "lose-request" and not event.has_performed(request.step):
             event.performed.append(request.idempotency_key)
-        return Answer.DONE if fate == "succeed" else Answer.TIMEOUT
+        return Response.DONE if fate == "succeed" else Response.TIMEOUT
 
     def _check(self, request: Request, shift: Shift) -> None:
         model, event = self.model, self.model.events[request.position]
         model.check_request(event, request.step, request.idempotency_key, self._clock())
-        if not self._isolates:
+        if not self._is_concurrent_consumer:
             if shift.route == "recover" or shift.concurrency == 1:
                 model.check_retries_in_log_order(event)
             return
         model.check_retries_in_stream_order(event)
         if (request.step, request.attempt) == (0, 1) and not event.may_be_overtaken:
-            model.check_bound(event, shift.concurrency)
+            model.check_in_doubt_limit(event, shift.concurrency)
             self._unfailed.add(event.position)
         if min(self._rows.failed(), default=event.position) < event.position:
             model.trace.append(f"ran-past {event.name}")

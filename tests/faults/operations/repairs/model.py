@@ -16,12 +16,12 @@ class Kind(StrEnum):
     PLAIN = "plain"
 
 
-class Answer(StrEnum):
+class Response(StrEnum):
     """What the service receives from the provider."""
 
     DONE = "done"
     NOT_PERFORMED = "not-performed"
-    REFUSED = "refused"
+    DECLINED = "declined"  # a permanent failure
     TIMEOUT = "timeout"
     THROTTLED = "throttled"
     PENDING = "pending"  # The call goes on, and asks again.
@@ -34,14 +34,14 @@ class Event:
     Attributes:
         kinds: The kind of each effect, in order.
         performed: The idempotency key of each effect that has happened.
-        may_be_overtaken: Whether it was ever skipped or refused, which lets its stream continue.
-        is_refused: Whether its last request was refused, and the operator has not answered that.
+        may_be_overtaken: Whether it was ever skipped or declined, which lets its stream continue.
+        is_declined: Whether its last request failed permanently, and the operator has not resolved that.
         is_set_aside: Whether the operator has skipped or dismissed it, and has not asked for a retry since.
         is_forbidden: Whether it has been set aside since before this shift, so that no attempt can be on its way.
-        is_queued: Whether its retry was queued when a shift began, and it has not been refused or set aside since.
+        is_queued: Whether its retry was queued when a shift began, and it has not been declined or set aside since.
         is_held: Whether its retry was listed as failed when the shift began, and the operator has not acted since.
-        is_excused: Whether compaction deleted it as an unanswered refusal, which is a stated limit.
-        is_erased: Whether its stream was erased. That gives it up if it was skipped or refused.
+        is_excused: Whether compaction deleted it as an unresolved permanent failure, which is a stated limit.
+        is_erased: Whether its stream was erased. That dismisses it if it was skipped or declined.
         is_blocking: Whether its last request has failed, and the operator has not acted on it since.
         not_before: The end of a delay that a consumer with several workers has stored for it, by the service's clock.
     """
@@ -52,7 +52,7 @@ class Event:
     kinds: list[Kind]
     performed: list[str] = field(default_factory=list)
     may_be_overtaken: bool = False
-    is_refused: bool = False
+    is_declined: bool = False
     is_set_aside: bool = False
     is_forbidden: bool = False
     is_dismissed: bool = False
@@ -95,7 +95,7 @@ class Event:
         if self.is_dismissed:
             return "dismissed"
         if self.is_excused:
-            return "compacted-refusal"
+            return "compacted-failure"
         if self.is_erased and self.may_be_overtaken:
             return "erased"
         raise ViolationError(f"lost: {self}")
@@ -105,7 +105,7 @@ class Model:
     """The events of one history by position, and a line for each thing that happened.
 
     Attributes:
-        doubts: Events that certainly count for the bound of this shift's consumer.
+        doubts: Events that certainly count for the in-doubt limit of this shift's consumer.
     """
 
     def __init__(self) -> None:
@@ -117,8 +117,8 @@ class Model:
         """Take over the last action of each event that the journal lists as skipped."""
         for event in self.events.values():
             event.is_forbidden = event.is_set_aside
-            event.is_held = listed.get(event.position) == "failed" and not event.is_refused
-            if listed.get(event.position) == "retry" and not event.is_refused:
+            event.is_held = listed.get(event.position) == "failed" and not event.is_declined
+            if listed.get(event.position) == "retry" and not event.is_declined:
                 event.is_queued = True
 
     def check_request(self, event: Event, step: int, idempotency_key: str, now: int) -> None:
@@ -144,16 +144,16 @@ class Model:
                 raise ViolationError(f"retry out of order: {event.name} before {other}")
 
     def check_retries_in_stream_order(self, event: Event) -> None:
-        """Check a request of a consumer with several workers, for which a retry holds up its own stream."""
+        """Check a request of a consumer with several workers, for which a retry blocks its own stream."""
         for other in self._retries_before(event):
             if other.stream == event.stream:
                 raise ViolationError(f"retry out of order: {event.name} before {other}")
 
-    def check_bound(self, event: Event, concurrency: int) -> None:
+    def check_in_doubt_limit(self, event: Event, concurrency: int) -> None:
         """Check the very first request of an event, from a consumer with several workers."""
         self.doubts = {position for position in self.doubts if self.events[position].is_blocking}
         if len(self.doubts) >= 2 * concurrency:
-            raise ViolationError(f"beyond the bound: {event.name} after {sorted(self.doubts)}")
+            raise ViolationError(f"beyond the in-doubt limit: {event.name} after {sorted(self.doubts)}")
 
     def _retries_before(self, event: Event) -> list[Event]:
         earlier = [other for other in self.events.values() if other.position < event.position]

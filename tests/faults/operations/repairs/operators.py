@@ -1,4 +1,4 @@
-"""An operator who acts at random, but checks with the provider before each answer."""
+"""An operator who acts at random, but checks with the provider before each resolution."""
 
 import contextlib
 from random import Random
@@ -15,7 +15,7 @@ SIGNED: dict[str, Any] = {"actor": "ada", "reason": "checked"}
 REJECTIONS = (ValueError, EffectConflictError, EffectInFlightError, InvalidCompactionError)
 """The errors for an action that is not allowed. The model assumes that such an action has changed nothing."""
 MISTAKE_SHARE = 0.25
-ACTIONS = (*2 * ("skip", "answer", "retry"), "resend_all", "dismiss", "compact", "erase")
+ACTIONS = (*2 * ("skip", "resolve", "retry"), "resend_all", "dismiss", "compact", "erase")
 
 
 class Operator:
@@ -43,10 +43,10 @@ class Operator:
             getattr(self, f"_{action or self._random.choice(ACTIONS)}")()
 
     def repair_everything(self) -> bool:
-        """Answer and retry what the journal lists, without help from the model. Return whether work was left."""
+        """Resolve and retry what the journal lists, without help from the model. Return whether work was left."""
         self._resend_all()
-        for record in self._unanswered():
-            self._resolve(record, resend=False)
+        for record in self._resolvable():
+            self._resolve_record(record, resend=False)
         cursor = self._cursor()
         for position in self._listed():
             self._retry_event(self._model.events[position])
@@ -67,24 +67,24 @@ class Operator:
         event.is_dismissed = False
         self._model.trace.append(f"skip {event.name}")
 
-    def _answer(self) -> None:
-        if records := self._unanswered():
-            self._resolve(self._random.choice(records), resend=self._random.random() < 0.5)
+    def _resolve(self) -> None:
+        if records := self._resolvable():
+            self._resolve_record(self._random.choice(records), resend=self._random.random() < 0.5)
 
-    def _resolve(self, record: EffectRecord, *, resend: bool) -> None:
+    def _resolve_record(self, record: EffectRecord, *, resend: bool) -> None:
         event, step = self._effect_of(record)
         has_happened = event.has_performed(step)
         outcome = Accepted("done") if has_happened else NotPerformed("checked")
         resend = resend and not has_happened
         self._admin.resolve(record.key, outcome, resend=resend, expected_position=record.position, **SIGNED)
-        event.is_refused = False
+        event.is_declined = False
         event.note_action()
         if resend and not event.is_dismissed:
             event.revive()
-        self._model.trace.append(f"{'resend' if resend else 'answer'} {event.name}.{step} {has_happened=}")
+        self._model.trace.append(f"{'resend' if resend else 'resolve'} {event.name}.{step} {has_happened=}")
 
     def _resend_all(self) -> None:
-        """Resend the refusals without checking them. That must not revive an event that was set aside."""
+        """Resend the permanent failures without checking them. That must not revive an event that was set aside."""
         records = [effect.record for effect in self._admin.attention(failed=True, limit=None)]
         positions = [record.position for record in records]
         applied = self._admin.resolve_all(positions, NotPerformed("funded"), failed=True, resend=True, **SIGNED)
@@ -92,7 +92,7 @@ class Operator:
             event, step = self._effect_of(record)
             event.note_action()
             if not applied.skipped:
-                event.is_refused = False
+                event.is_declined = False
             self._model.trace.append(f"resend-all {event.name}.{step}")
 
     def _retry(self) -> None:
@@ -105,8 +105,8 @@ class Operator:
             self._model.trace.append(f"retry {event.name}")
 
     def _dismiss(self) -> None:
-        refused = [event.position for event in self._model.events.values() if event.is_refused]
-        event = self._choose(self._listed() + refused)
+        declined = [event.position for event in self._model.events.values() if event.is_declined]
+        event = self._choose(self._listed() + declined)
         if self._admin.dismiss_event(CONSUMER, event.position, **SIGNED):
             event.set_aside()
             event.is_dismissed = True
@@ -119,7 +119,7 @@ class Operator:
         last = self._choose(listed + passed[-3:])
         self._journal.compact(last.stream, last.position)
         for event in self._model.events_through(last.stream, last.position):
-            if event.is_refused and event.position not in listed:
+            if event.is_declined and event.position not in listed:
                 event.is_excused = True
         self._model.trace.append(f"compact {last.name}")
 
@@ -148,12 +148,12 @@ class Operator:
     def _listed(self) -> list[int]:
         return [action.position for action in self._cursor().skipped if action.position]
 
-    def _unanswered(self) -> list[EffectRecord]:
-        """Return the uncertain effects and all refusals, including those that `_resend_all` leaves out."""
+    def _resolvable(self) -> list[EffectRecord]:
+        """Return the uncertain effects and all permanent failures, including those that `_resend_all` leaves out."""
         records = [effect.record for effect in self._admin.attention(limit=None)]
         for record in self._journal.effects(phase="failed"):
-            is_refusal = record.via == "run" and "RefusedError" in (record.error or "")
-            if is_refusal and record not in records:
+            is_permanent = record.via == "run" and "PermanentError" in (record.error or "")
+            if is_permanent and record not in records:
                 records.append(record)
         return records
 

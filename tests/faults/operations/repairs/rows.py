@@ -28,7 +28,7 @@ class Rows:
         return {position for position, _ in deferred.read_failures(self._store, CONSUMER, row, after=row.cursor)}
 
     def check(self) -> None:
-        """Raise unless each event that the consumer has passed is complete, or was skipped or refused."""
+        """Raise unless each event that the consumer has passed is complete, or was skipped or declined."""
         row = self.cursor()
         waiting = set(deferred.read_positions(self._store, DEFERRED_EVENTS, CONSUMER, after=row.cursor))
         if self.cursor() != row:  # The rows may have become void, and some may be gone.
@@ -41,7 +41,7 @@ class Rows:
             for position in waiting:
                 self._trace(f"{'blocked' if position in failed else 'waited-behind'} {position}")
             if row.waiting and row.waiting.is_at_limit:
-                self._trace("at-bound")
+                self._trace("at-limit")
 
     def _trace(self, line: str) -> None:
         if line not in self._traced:

@@ -7,7 +7,8 @@ from typing import Any, NamedTuple
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry, RetryAfter, current_attempt
-from tests.faults.operations.repairs.model import Answer, Kind
+from tests.faults.operations.provider import PermanentError
+from tests.faults.operations.repairs.model import Kind, Response
 from tests.support.processes import receive_from_parent, send_to_parent
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until
@@ -47,10 +48,6 @@ class Request(NamedTuple):
     attempt: int
 
 
-class RefusedError(Exception):
-    """The provider's final refusal."""
-
-
 class Clock:
     """The real time, plus the waits that the history has left out."""
 
@@ -73,27 +70,27 @@ def ask_parent(request: Request | None) -> object:
         return receive_from_parent()
 
 
-def wait_for_answer(request: Request) -> object:
-    """Leave the channel to other calls while the answer is pending."""
+def wait_for_response(request: Request) -> object:
+    """Leave the channel to other calls while the response is pending."""
     _called.add((request.position, request.step))
     _has_called.set()
-    while (answer := ask_parent(request)) is Answer.PENDING:
+    while (response := ask_parent(request)) is Response.PENDING:
         _slow.add(request)
         time.sleep(POLL_SECONDS)
     _slow.discard(request)
-    return answer
+    return response
 
 
 def call_provider(position: int, step: int, *, is_lookup: bool) -> str:
     attempt = current_attempt()
-    match wait_for_answer(Request(position, step, attempt.idempotency_key, is_lookup, attempt.attempt)):
-        case Answer.NOT_PERFORMED:
+    match wait_for_response(Request(position, step, attempt.idempotency_key, is_lookup, attempt.attempt)):
+        case Response.NOT_PERFORMED:
             raise NotPerformed("nothing happened")
-        case Answer.REFUSED:
-            raise RefusedError("insufficient funds")
-        case Answer.TIMEOUT:
+        case Response.DECLINED:
+            raise PermanentError("insufficient funds")
+        case Response.TIMEOUT:
             raise TimeoutError("no response")
-        case Answer.THROTTLED:
+        case Response.THROTTLED:
             raise RetryAfter(THROTTLE_SECONDS)
     return "done"
 
@@ -105,7 +102,7 @@ def intents(event: Committed) -> list[Intent]:
             run=partial(call_provider, event.position, step, is_lookup=False),
             reconcile=partial(call_provider, event.position, step, is_lookup=True) if kind == Kind.LOOKUP else None,
             idempotent="forever" if kind == Kind.IDEMPOTENT else False,
-            permanent=RefusedError,
+            permanent=PermanentError,
         )
         for step, kind in enumerate(event.data)
     ]

@@ -1,4 +1,4 @@
-"""Whatever fails and whatever an operator does, each effect happens once and in order, or is given up."""
+"""Whatever fails and whatever an operator does, each effect happens once and in order, or is dismissed."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -53,15 +53,15 @@ def test_retry_that_passes_a_failed_one_is_out_of_order(tmp_path: Path, processe
         run_campaign(tmp_path, processes, serve_past_failed_retries)
 
 
-def serve_with_a_higher_bound(location: str, clock: Clock) -> None:
+def serve_with_a_higher_limit(location: str, clock: Clock) -> None:
     pytest.MonkeyPatch().setattr("recovery.scheduling.scheduler.DOUBTS_PER_WORKER", 3)
     serve(location, clock)
 
 
 @pytest.mark.slow(nightly=True)
-def test_third_doubt_for_each_worker_is_beyond_the_bound(tmp_path: Path, processes: Processes) -> None:
-    with pytest.raises(ViolationError, match=r"^beyond the bound"):
-        run_campaign(tmp_path, processes, serve_with_a_higher_bound)
+def test_third_doubt_for_each_worker_is_beyond_the_limit(tmp_path: Path, processes: Processes) -> None:
+    with pytest.raises(ViolationError, match=r"^beyond the in-doubt limit"):
+        run_campaign(tmp_path, processes, serve_with_a_higher_limit)
 
 
 def serve_without_stored_delays(location: str, clock: Clock) -> None:

@@ -96,7 +96,7 @@ class Drill:
                 self._provider.toggle_stock(order)
             for effect in order.effects():
                 if self._random.random() < fault_share:
-                    self._provider.plant(effect, self._random.choice([*KILLS, "refuse"]))
+                    self._provider.plant(effect, self._random.choice([*KILLS, "do-nothing"]))
 
     def _retries(self, share: float) -> list[Order]:
         return self._random.sample(self._orders, int(share * len(self._orders)))

@@ -68,7 +68,7 @@ class Provider:
         self.directory = directory
 
     def send(self, order: Order) -> str:
-        if self._take(order, "refuse"):
+        if self._take(order, "do-nothing"):
             raise NotPerformed("try again")
         self.reach(order, "kill-before")
         if order.kind != "idempotent" or not self._search(order, "key"):

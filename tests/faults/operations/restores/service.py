@@ -182,7 +182,7 @@ def serve(location: str, directory: Path, orders: list[Order], *, has_operator: 
         for order in orders:
             service.request(order)
         while not service.recover() and not is_unconfirmed:
-            continue  # The provider refuses only once for each planted fault.
+            continue  # The provider fails only once for each planted fault.
         if not has_workers:
             service.fulfil()
         if not is_unconfirmed:

@@ -99,7 +99,9 @@ class Turns(History):
             "with-uncertain": any(self._journal.effects(phase="uncertain")),
             "with-delay": any(event.not_before > self._clock() for event in beyond),
             "with-queued-retry": "retry" in listed.values(),
-            "with-failed-retry": any(last == "failed" and not events[each].is_refused for each, last in listed.items()),
+            "with-failed-retry": any(
+                last == "failed" and not events[each].is_declined for each, last in listed.items()
+            ),
             "with-dismissal": any(event.is_dismissed for event in beyond),
             "with-erasure": any(event.is_erased and event.is_complete for event in beyond),
         }
