@@ -32,6 +32,7 @@ from journal import (
     NotPerformed,
 )
 from journal._backends.lmdb import pages
+from journal.testing.memory import memory_directory
 from tests.support.stubs import RecordingLogger, raising
 
 MASKS: Final = (0x01, 0xFF)
@@ -211,7 +212,7 @@ def find_violation(path: pathlib.Path, baseline: Results, *, reads_detect: bool)
 
 def work(data: bytes, used: int, baseline: Results, flips: list[tuple[int, int]], shared: mmap.mmap) -> None:
     """Try each flip. Write progress to `shared` and violations to standard output."""
-    directory = pathlib.Path(tempfile.mkdtemp(dir=_tmpfs()))
+    directory = memory_directory()
     try:
         file = directory / "data.mdb"
         file.write_bytes(data)
@@ -231,10 +232,6 @@ def work(data: bytes, used: int, baseline: Results, flips: list[tuple[int, int]]
         signal.alarm(0)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-
-
-def _tmpfs() -> str | None:
-    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
 def try_flips(data: bytes, used: int, baseline: Results, flips: list[tuple[int, int]]) -> Iterator[Violation]:

@@ -106,15 +106,22 @@ def run_with_failure(failure: Failure) -> Outcome:
             record(command, log, calls=calls, inject=str(failure))
         except subprocess.CalledProcessError:
             violations.append("the service raised an unexpected exception; see its traceback")
-        expectations = Expectations()
-        rejections: Counter[str] = Counter()
-        for event in read_events(log, directory / "nothing"):
-            if isinstance(event.action, Mark) and event.has_ended:
-                expectations.apply(event.action)
-                rejections.update(event.action.fields[1:] if event.action.fields[0] == "rejected" else [])
+        expectations, errors = read_marks(log)
         violations += Checker(directory / JOURNAL).violations(expectations)
         injected = next((line for line in log.read_text().splitlines() if "(INJECTED)" in line), "")
-        return Outcome(injected, rejections, violations)
+        return Outcome(injected, Counter(errors), violations)
+
+
+def read_marks(log: Path) -> tuple[Expectations, list[str]]:
+    """Return what the traced service may expect to be stored, and the errors that it got."""
+    expectations = Expectations()
+    errors = []
+    for event in read_events(log, log.with_name("nothing")):
+        if isinstance(event.action, Mark) and event.has_ended:
+            expectations.apply(event.action)
+            if event.action.fields[0] == "rejected":
+                errors.append(event.action.fields[1])
+    return expectations, errors
 
 
 def all_failures(calls: tuple[str, ...] = CALLS) -> Iterator[tuple[Failure, Outcome]]:

@@ -21,9 +21,9 @@ import msgspec
 
 import journal
 from journal.testing.memory import temporary_directory
-from tests.faults.powerloss.checker import Expectations
 from tests.faults.powerloss.mirror.checker import DISKS, JOURNAL, MIRROR, violations
-from tests.faults.powerloss.trace import MARKS, Mark, mark, read_events, record
+from tests.faults.powerloss.syscall_errors import read_marks
+from tests.faults.powerloss.trace import MARKS, mark, record
 
 MODULE: Final = "tests.faults.powerloss.mirror.syscall_errors"
 CALLS: Final = ("fdatasync", "pwrite64", "ftruncate")
@@ -78,13 +78,7 @@ def run_with_failure(call: str, error: str, first: int, last: int, *, can_reopen
         log = root / "log"
         inject = f"{call}:error={error}:when={first}..{last}"
         record([sys.executable, "-m", MODULE, str(root), str(can_reopen)], log, calls=f"write,{call}", inject=inject)
-        expectations = Expectations()
-        errors = []
-        for event in read_events(log, root / "nothing"):
-            if isinstance(event.action, Mark) and event.has_ended:
-                expectations.apply(event.action)
-                if event.action.fields[0] == "rejected":
-                    errors.append(event.action.fields[1])
+        expectations, errors = read_marks(log)
         return Outcome("(INJECTED)" in log.read_text(), errors, list(violations(root, "commits", expectations)))
 
 
