@@ -1,1 +1,13 @@
-"""What operators do to a journal."""
+"""What an operator does to a service, while its requests fail and its processes are killed.
+
+- `deployments` changes the service's code by stop and start, rolling, and with a rollback.
+- `permanent_failures` declines a charge after attempts whose outcome is unknown.
+- `repairs` skips, resolves, retries, dismisses and deletes the events of a failing consumer.
+- `rollbacks` makes the same repairs while version 1.0.0rc6 and this one take turns.
+- `restores` loses the latest records, by restoring a backup or by failing over.
+
+Each campaign is judged by what the provider has received. Apart from the documented limits, no effect may be duplicated,
+lost or run out of order, and the operator must be able to finish the remaining work.
+
+The tests run samples. For the long versions, see `python -m tests.faults.operations --help`.
+"""
