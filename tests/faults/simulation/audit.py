@@ -44,7 +44,7 @@ _REJECTIONS: Final = (StaleStateError, CursorChangedError)
 
 
 def _first_remembered(events: list[StoredEffectEvent], window: float | None) -> StoredEffectEvent:
-    """Return the intent at which an idempotency window starts. Refusals that are a whole window old do not count."""
+    """Return the intent at which an idempotency window starts. Failures that are a whole window old do not count."""
     first = next(event for event in events if event.phase is INTENT)
     for index, event in enumerate(events[1:], 1):
         is_forgotten = window and event.at - events[index - 1].at >= window * SECOND
@@ -182,7 +182,7 @@ class Audit:
         if entry.reason == "handled" and key in self._certain_failures:
             return None  # An earlier record, or its line in the old logs, shows how the attempt has ended.
         if last.reason == "refusal-unconfirmed":
-            return self._refusal_problem(process, key, entry, last)
+            return self._unconfirmed_failure_problem(process, key, entry, last)
         if phase is INTENT:
             window = self.sim.providers[key].window
             first = _first_remembered([*history, entry], window)
@@ -196,16 +196,16 @@ class Audit:
             return self._answer_problem(process, key, entry, last)
         return self._ending_problem(process, entry, last)
 
-    def _refusal_problem(
+    def _unconfirmed_failure_problem(
         self, process: Process, key: Any, entry: StoredEffectEvent, last: StoredEffectEvent
     ) -> str | None:
-        """Check the event after a refusal that may hide an earlier attempt. Only a lookup can decide it."""
+        """Check the event after a permanent failure that may hide an earlier attempt. Only a lookup can decide it."""
         if entry.phase is INTENT:
-            return "refused effect was sent again"
+            return "permanently failed effect was sent again"
         if entry.phase is ACCEPTED:
-            return "refused effect was accepted without an operator"
+            return "permanently failed effect was accepted without an operator"
         if entry.phase is FAILED and self.sim.providers[key].lookup != "authoritative":
-            return "refusal became final although the provider cannot tell"
+            return "failure became final although the provider cannot tell"
         return self._answer_problem(process, key, entry, last)
 
     def _ending_problem(self, process: Process, entry: StoredEffectEvent, last: StoredEffectEvent) -> str | None:
@@ -230,10 +230,10 @@ class Audit:
         position, asked_at = self._lookups.get((process, key), (0, 0))
         if position != self.position(key):
             return "answer about an earlier event was recorded"
-        is_found_after_refusal = last.reason == "refusal-unconfirmed" and entry.proof
+        is_found_after_failure = last.reason == "refusal-unconfirmed" and entry.proof
         # If the last attempt in the old logs was rejected, an operator has to check what the lookup has found.
         is_found_after_restore = entry.reason == "found-after-restore" and entry.proof and self.sim.has_old_logs
-        if entry.phase is ACCEPTED or is_found_after_refusal or is_found_after_restore:
+        if entry.phase is ACCEPTED or is_found_after_failure or is_found_after_restore:
             return None
         if entry.phase is UNCERTAIN and provider.lookup != "queryable":
             return "uncertain although the provider knows"

@@ -1,4 +1,4 @@
-"""Seeded bugs, which show that the simulation can fail. Each one wraps a function of the journal."""
+"""Planted bugs, which show that the simulation can fail. Each one wraps a function of the journal."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def _without_deferred_rows(real: Any, saver: Saver) -> Any:
     return [(key, value) for key, value in rows if not key.startswith(DEFERRED_EVENTS)]
 
 
-def _raise_the_bound(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> None:
+def _raise_the_limit(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> None:
     real(scheduler, *arguments)
     scheduler._doubts_max += 1
 
@@ -151,8 +151,8 @@ CONSUMER_BUGS: Final = {
         deferred, "settled_through", lambda *_, row, **__: row.read_through, "saved cursor", _BLOCKED
     ),
     "retry stays out of its group": Bug(Feed, "add_retries", _do_nothing, "ahead of a retry|never ran", _BLOCKED),
-    "bound is too high": Bug(Scheduler, "__init__", _raise_the_bound, "beyond the bound", _OUTAGE),
-    "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the bound|does not count", _OUTAGE),
+    "in-doubt limit is too high": Bug(Scheduler, "__init__", _raise_the_limit, "beyond the limit", _OUTAGE),
+    "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the limit|does not count", _OUTAGE),
     "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
     "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_: None, "never ran", _BLOCKED),
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),

@@ -274,7 +274,7 @@ class Reader:
     """One call of `consume`, or of `recover` with the same name, with its callbacks.
 
     Attributes:
-        isolates: Whether a failure holds up only its own group.
+        isolates: Whether a failure blocks only its own group.
     """
 
     def __init__(self, sim: ConsumerSimulation, method: str, concurrency: int) -> None:
@@ -311,7 +311,7 @@ class Reader:
             sim.coverage[READ_ON] += any(head < event.position for _, head in self._running)
             if self.isolates:
                 running = [position for position, _ in self._running]
-                sim.waiting.check_bound(event.position, process, self.concurrency, running, self._group_of)
+                sim.waiting.check_in_doubt_limit(event.position, process, self.concurrency, running, self._group_of)
         sim.may_raise()
         sim.tenants.may_raise("intents-raises", event)
         return [each.intent_with(partial(self._run, each, event.position)) for each in sim.providers_of(event)]

@@ -1,4 +1,4 @@
-"""The invariants hold in the simulation, and seeded bugs violate them."""
+"""The invariants hold in the simulation, and planted bugs violate them."""
 
 from collections import Counter
 from typing import Final
@@ -51,7 +51,7 @@ def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[
     "workload, bug",
     [pytest.param(workload, bug, id=name) for workload, bugs in WORKLOADS.items() for name, bug in bugs.items()],
 )
-def test_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Simulation], bug: Bug) -> None:
+def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Simulation], bug: Bug) -> None:
     real = getattr(bug.target, bug.attribute)
     monkeypatch.setattr(bug.target, bug.attribute, lambda *args, **kwargs: bug.wrapper(real, *args, **kwargs))
     # This check would catch some bugs before the audit.

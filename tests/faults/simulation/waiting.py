@@ -22,10 +22,10 @@ CURSOR: Final = "consume"
 BLOCKED: Final = "events that blocked their group"
 DEFERRED: Final = "events that waited behind those"
 RAN_PAST: Final = "effects started past a blocked event"
-AT_BOUND: Final = "times that the bound was reached"
-PROBING: Final = "times that probing began"
+AT_LIMIT: Final = "times that the limit was reached"
+BREAKER_OPENED: Final = "times that the circuit breaker opened"
 RESENT: Final = "effects started for a skipped event"
-COUNTS: Final = (BLOCKED, DEFERRED, RAN_PAST, AT_BOUND, PROBING, RESENT)
+COUNTS: Final = (BLOCKED, DEFERRED, RAN_PAST, AT_LIMIT, BREAKER_OPENED, RESENT)
 
 
 class Waiting:
@@ -86,7 +86,7 @@ class Waiting:
             is_done = event.position in skipped or self._has_settled(event)
             self._sim.check(is_done, "event started ahead of an earlier one of its stream", position, event.position)
 
-    def check_bound(
+    def check_in_doubt_limit(
         self, position: int, process: Process, concurrency: int, running: Collection[int], key: Callable[[str], object]
     ) -> None:
         """Check the start of an event by a consumer with several workers, which is `running` some other events.
@@ -101,10 +101,10 @@ class Waiting:
         if key(sim.audit.at(position).record.stream) in [key(event.record.stream) for event in in_doubt]:
             return
         doubts = {event.position for event in in_doubt if not self._has_settled(event)}
-        sim.check(len({*doubts, *running, position}) <= 2 * concurrency, "event started beyond the bound", position)
+        sim.check(len({*doubts, *running, position}) <= 2 * concurrency, "event started beyond the limit", position)
 
     def _check_doubt(self, row: FailedRow) -> None:
-        """Check that a new failure counts for the bound if its effect may have happened."""
+        """Check that a new failure counts for the limit if its effect may have happened."""
         sim = self._sim
         if row.failure.key is None:
             return
@@ -114,7 +114,7 @@ class Waiting:
         is_unanswered = bool(intents) and intents[-1] in self.timed_out and is_open(history)
         is_unsafe = is_unanswered and history[-1].phase not in SETTLED and sim.providers[key].idempotent != "forever"
         if is_unsafe or row.failure.reason in ("unresolved", "uncertain", "restored"):
-            sim.check(row.is_in_doubt, "failure does not count for the bound", key)
+            sim.check(row.is_in_doubt, "failure does not count for the limit", key)
 
     def _count(self, old: CursorRow, waiting: set[int]) -> None:
         coverage, counts = self._sim.coverage, self.row.waiting
@@ -122,8 +122,8 @@ class Waiting:
             coverage[BLOCKED if position in self.failed else DEFERRED] += 1
             self._seen_waiting.add(position)
         if counts is not None:
-            coverage[AT_BOUND] += counts.is_at_limit and not (old.waiting and old.waiting.is_at_limit)
-            coverage[PROBING] += counts.is_breaker_open and not (old.waiting and old.waiting.is_breaker_open)
+            coverage[AT_LIMIT] += counts.is_at_limit and not (old.waiting and old.waiting.is_at_limit)
+            coverage[BREAKER_OPENED] += counts.is_breaker_open and not (old.waiting and old.waiting.is_breaker_open)
 
     def _read_skipped(self) -> dict[int, str]:
         last = {each.position: each.action for each in read_actions(self._sim.store, CURSOR) if each.stream}

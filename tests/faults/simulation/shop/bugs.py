@@ -1,4 +1,4 @@
-"""Seeded bugs in timers and handled failures, which show that the shop's invariants can fail."""
+"""Planted bugs in timers and handled failures, which show that the shop's invariants can fail."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _ignore_logged_failure(real: Any, call: Any, state: Any) -> Any:
     return None if call.logged else real(call, state)
 
 
-def _handle_unconfirmed_refusal(real: Any, call: Any, state: Any) -> Any:
+def _handle_unconfirmed_failure(real: Any, call: Any, state: Any) -> Any:
     if state is not None and ledger.is_unconfirmed_failure(state.record):
         return state.record.error
     return real(call, state)
@@ -63,8 +63,8 @@ SHOP_BUGS: Final = {
     "decline in doubt is handled": Bug(
         handlers,
         "unrecorded_failure",
-        _handle_unconfirmed_refusal,
-        "refusal became final|answer about an earlier",
+        _handle_unconfirmed_failure,
+        "failure became final|answer about an earlier",
         {"reply-lost": 0.4},
     ),
 }
