@@ -17,7 +17,7 @@ from journal._format.records import ACCEPTED, VIA_RESOLVE
 from journal._store import Reader, read_restored
 from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 
-_IS_STEP: Final = "this is the key of a step; read its result with step_result()"
+_IS_STEP: Final = "this is the key of a step. To get its recorded result, call step() with the same key."
 _IS_UNKNOWN: Final = (
     "it has no record, so it has not run yet, or it was cleared, forgotten or lost in a restore; "
     "check the key, and whether its event was skipped"

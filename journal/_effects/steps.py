@@ -17,7 +17,6 @@ from journal._format.records import StepRecord
 from journal._store import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
-from journal.values import Found
 
 
 class _StepCall:
@@ -95,13 +94,6 @@ def step(ctx: Context, key: Key, body: Callable[[], Any], returns: object) -> St
     if row is None:
         row = yield from call.settle()
     return call.value(row)
-
-
-def step_result(ctx: Context, key: Key, returns: object) -> Steps[Found[Any] | None]:
-    """Return a step's recorded result, or `None` if there is none. See `Journal.step_result`."""
-    call = _StepCall(ctx, key, lambda: None, returns)
-    row = yield from call.read()
-    return None if row is None else Found(call.value(row))
 
 
 class CommandOutcome(msgspec.Struct, frozen=True):

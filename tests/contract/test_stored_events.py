@@ -109,4 +109,4 @@ def test_event_in_a_result_keeps_its_stored_form(metadata: dict[str, str], extra
 
     with journal.open(":memory:") as j:
         assert j.step("latest", lambda: event, returns=Committed) == event
-        assert j.step_result("latest") == journal.Found(["orders", 1, 3, "1", "ann", 9, 5, False, 1, *extra])
+        assert j.step("latest", lambda: None) == ["orders", 1, 3, "1", "ann", 9, 5, False, 1, *extra]

@@ -67,8 +67,6 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(
         j.effect(event.effect_key("mail"), run=send)
     with pytest.raises(EffectPrunedError):
         j.step(event.effect_key("quote"), send)
-    with pytest.raises(EffectPrunedError):
-        j.step_result(event.effect_key("quote"))
     assert send.count == 3
     assert j.prune_effects(settled_before=clock.now + 1) == 2
 

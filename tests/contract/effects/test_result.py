@@ -122,10 +122,10 @@ def test_refusal_is_in_doubt_after_a_late_success(open_journal: Open, clock: Clo
             j.result("k")
 
 
-def test_error_for_a_step_names_step_result(j: Journal) -> None:
+def test_error_for_a_step_says_how_to_read_it(j: Journal) -> None:
     j.step("k", lambda: 7)
 
-    with pytest.raises(EffectUnresolvedError, match="step_result"):
+    with pytest.raises(EffectUnresolvedError, match="call step"):
         j.result("k")
 
 
