@@ -291,7 +291,7 @@ def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _st
 
 
 def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
-    """Return the waiting and refused entries in ID order. See `Journal.outbox`."""
+    """Return the waiting and refused entries in ID order. See `Admin.outbox`."""
     rows = [row for table in _TABLES for row in _store.scan_all(reader, table)]
     found = {int.from_bytes(row.key[1:]): entry_of(row) for row in rows}
     return [

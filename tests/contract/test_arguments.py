@@ -50,7 +50,6 @@ VALID_ARGUMENTS: dict[str, Any] = {
     "through": 1,
     "directory": "copy",
     "connection": None,
-    "entry_id": 1,
     "expression": "* * * * *",
     "timezone": "UTC",
 }

@@ -12,6 +12,7 @@ from typing import Any, Self
 
 import journal
 from journal import AsyncJournal
+from journal.admin import Admin
 
 
 class Loop:
@@ -150,3 +151,8 @@ class AsyncFacade:
     @property
     def thread(self) -> int:
         return self._loop.thread
+
+
+def admin_of(j: Any) -> Admin:
+    """Return an `Admin` for a journal of either API."""
+    return Admin(j.sync if isinstance(j, LoopJournal) else j)

@@ -5,10 +5,9 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from journal import Retry
-from journal.admin import Admin
 from journal.contrib.sql import ReadModel
 from journal.values.admin import CursorStatus
-from tests.support.async_adapter import LoopJournal
+from tests.support.async_adapter import LoopJournal, admin_of
 from tests.support.threads import wait_until
 
 QUICK = Retry(initial=0.01, maximum=0.05, attempts=10**6)
@@ -31,10 +30,6 @@ def rebuild(model: ReadModel, j: Any) -> None:
 def catch_up(model: ReadModel, j: Any) -> None:
     with running(model, j):
         j.wait_for_cursor("sales", j.head())
-
-
-def admin_of(j: Any) -> Admin:
-    return Admin(j.sync if isinstance(j, LoopJournal) else j)
 
 
 def status(j: Any) -> CursorStatus:

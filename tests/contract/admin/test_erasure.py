@@ -142,7 +142,7 @@ def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_stream(j:
 
     admin.erase_stream("bob", **BY)
 
-    assert [entry.stream for entry in j.outbox()] == ["eve"]
+    assert [entry.stream for entry in admin.outbox()] == ["eve"]
     assert admin.status().needs_operator
 
 

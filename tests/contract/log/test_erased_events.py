@@ -103,10 +103,10 @@ def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> 
 
         for _ in range(2):
             j.drain()
-            (entry,) = j.outbox()
+            (entry,) = Admin(j).outbox()
             assert "erased" in str(entry.reason)
             assert ADDRESS not in repr(entry)
-            j.retry_refused(entry.id)
+            Admin(j).retry_outbox(entry.id, actor="ann", reason="fixed")
         assert [event.data for event in j.read()] == ["hello"]
 
 
@@ -137,9 +137,9 @@ def test_retry_of_an_erased_outbox_entry_keeps_its_reason(empty_postgres_journal
         with connect(empty_postgres_journal) as connection:
             j.enqueue(connection, "ann", ADDRESS, op_id="signup")
         j.drain()
-        (refused,) = j.outbox()
+        (refused,) = Admin(j).outbox()
 
-        j.retry_refused(refused.id)
+        Admin(j).retry_outbox(refused.id, actor="ann", reason="fixed")
         j.drain()
 
-        assert list(j.outbox()) == [refused]
+        assert list(Admin(j).outbox()) == [refused]

@@ -48,7 +48,7 @@ def facade() -> Facade:
 
 
 def only_reason(j: Journal) -> str:
-    (entry,) = j.outbox()
+    (entry,) = Admin(j).outbox()
     return str(entry.reason)
 
 
@@ -83,13 +83,13 @@ def test_malformed_entry_blocks_nothing_and_can_be_listed_and_discarded(plant: P
 
     assert j.drain() == 1
     assert "malformed" in only_reason(j)
-    assert "EVIL" not in repr(j.outbox())
+    assert "EVIL" not in repr(Admin(j).outbox())
 
-    assert j.retry_refused(1)
+    assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
     assert j.drain() == 0
-    assert j.discard_refused(1)
+    assert Admin(j).discard_outbox(1, actor="ann", reason="obsolete")
     assert [event.data for event in j.read()] == [2]
-    assert j.outbox() == []
+    assert Admin(j).outbox() == []
 
 
 def test_value_above_the_limit_is_malformed(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,6 @@
 """Draining, on a local journal that holds entries as a backup of a PostgreSQL journal does."""
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from journal._format.records import OutboxRow
 from journal._log import outbox, outbox_entries
 from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
 from journal.admin import Admin
+from tests.support.cli import json_logger, run
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
 
@@ -31,20 +33,36 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
     items = [("a", 1), ("a", 1), ("a", 2), ("b", -5), ("c", "text"), ("d", 9)]
     options = {"events": int, "state": SUM, "authorize": lambda _, number, total: total + number >= 0}
     with open_with_entries(tmp_path, *items, **options) as j:
-        assert not j.discard_refused(1)
+        assert not Admin(j).discard_outbox(1, actor="ann", reason="obsolete")
         assert j.drain() == 2
-        assert [(entry.id, str(entry.reason).partition(":")[0]) for entry in j.outbox()] == [
+        assert [(entry.id, str(entry.reason).partition(":")[0]) for entry in Admin(j).outbox()] == [
             (3, "IdentityConflictError"),
             (4, "OperationRefusedError"),
             (5, "TypeMismatchError"),
         ]
-        assert j.discard_refused(3)
-        assert j.retry_refused(4)
+        assert Admin(j).discard_outbox(3, actor="ann", reason="obsolete")
+        assert Admin(j).retry_outbox(4, actor="ann", reason="fixed")
         assert (j.stats().outbox_waiting, j.stats().outbox_refused) == (1, 1)
         assert j.drain() == 1
-        assert [entry.id for entry in j.outbox()] == [5]
+        assert [entry.id for entry in Admin(j).outbox()] == [5]
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
+
+
+@pytest.mark.parametrize("command", ["retry", "discard"])
+def test_change_to_a_refused_entry_logs_its_actor_and_reason(tmp_path: Path, command: str) -> None:
+    path, log = tmp_path / "journal", tmp_path / "operator.log"
+    with open_with_entries(path, ("a", "text"), ("b", 1), events=int, logger=json_logger(log)) as j:
+        j.drain()
+
+    assert run("store", "outbox", command, path, 1, "--reason=").exit_code == 2
+    assert run("store", "outbox", command, path, 1, "--actor=ann", "--reason=checked", "--log", log).exit_code == 0
+
+    lines = map(json.loads, log.read_text().splitlines())
+    (logged,) = (line for line in lines if line["event"] == "operator_action")
+    expected = {"action": f"{command}_outbox", "entry_id": 1, "actor": "ann", "reason": "checked", "result": True}
+    assert expected.items() <= logged.items()
+    assert run("audit", "logs", path, log).exit_code == 0
 
 
 def test_entry_that_a_reducer_refuses_does_not_hold_up_the_others(tmp_path: Path) -> None:
@@ -55,7 +73,7 @@ def test_entry_that_a_reducer_refuses_does_not_hold_up_the_others(tmp_path: Path
 
     with open_with_entries(tmp_path, ("a", 1), ("b", -5), ("c", 2), state=journal.Reducer(int, apply, int)) as j:
         assert j.drain() == 2
-        assert [(entry.op_id, entry.reason) for entry in j.outbox()] == [("b", "Refused: no funds")]
+        assert [(entry.op_id, entry.reason) for entry in Admin(j).outbox()] == [("b", "Refused: no funds")]
 
 
 def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:
@@ -75,7 +93,7 @@ def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) ->
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
 
         assert j.drain() == 1
-        (refused,) = j.outbox()
+        (refused,) = Admin(j).outbox()
 
     assert (refused.op_id, refused.data) == ("deep", None)
     assert "nested deeper" in str(refused.reason)
@@ -85,7 +103,7 @@ def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, *((str(n), n) for n in range(600))) as j:
         assert j.recover(intents=lambda _: []) == 600
         assert [one.data for one in j.read()] == list(range(600))
-        assert j.outbox() == []
+        assert Admin(j).outbox() == []
 
 
 @pytest.mark.parametrize("after", [0, 1])
@@ -136,10 +154,10 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), b"junk")]))])
         assert len(list(outbox.find_malformed(j._store))) == 1
         assert j.drain() == 1
-        assert j.retry_refused(1)
+        assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
 
         assert j.drain() == 0
-        assert ["malformed" in str(entry.reason) for entry in j.outbox()] == [True]
+        assert ["malformed" in str(entry.reason) for entry in Admin(j).outbox()] == [True]
 
 
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
@@ -154,4 +172,4 @@ def test_entry_with_forged_metadata_is_refused(tmp_path: Path, metadata: bytes) 
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
 
         assert j.drain() == 1
-        assert [each.op_id for each in j.outbox() if each.reason] == ["forged"]
+        assert [each.op_id for each in Admin(j).outbox() if each.reason] == ["forged"]

@@ -131,7 +131,7 @@ def test_paused_consumer_drains_the_outbox(facade: Any, postgres_url: str, concu
             for wage in ("ann 1", "ann 2"):
                 with connection.transaction():
                     payroll.admin.journal.enqueue(connection, "ann", {}, op_id=wage)
-                wait_until(lambda: not j.outbox())
+                wait_until(lambda: not payroll.admin.outbox())
 
         assert ([event.op_id for event in j.read("ann")], payroll.calls) == (["ann 1", "ann 2"], [])
 

@@ -26,8 +26,9 @@ from journal.errors import (
     JournalClosedError,
     JournalUsageError,
 )
+from tests.support.async_adapter import admin_of
 from tests.support.races import Races
-from tests.support.read_models import admin_of, catch_up, rebuild, running, status, wait_for_error
+from tests.support.read_models import catch_up, rebuild, running, status, wait_for_error
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
 

@@ -21,6 +21,7 @@ from journal._backends.lmdb import endpoint
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
 from journal._store import IDENTITIES, Pending, Write, digest, identity_key
+from journal.admin import Admin
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql
 
@@ -57,7 +58,15 @@ def new_pair(new_locations: Callable[[], list[str]]) -> Callable[[], list[str]]:
 def contents(location: str | Path) -> list[Any]:
     with journal.open(location, state=COUNT, readonly=True) as j:
         assert list(j.verify()) == []
-        return [j.journal_id, list(j.log()), list(j.effects()), j.cursors(), j.load("orders"), j.outbox(), j.restored()]
+        return [
+            j.journal_id,
+            list(j.log()),
+            list(j.effects()),
+            j.cursors(),
+            j.load("orders"),
+            Admin(j).outbox(),
+            j.restored(),
+        ]
 
 
 def is_writable(location: str, journal_id: str) -> bool:

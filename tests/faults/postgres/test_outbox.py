@@ -55,7 +55,7 @@ def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction
         assert j.drain() == 1
         tail()
         assert [one.data for one in seen] == [*expected, -1]
-        assert [(entry.op_id, bool(entry.reason)) for entry in j.outbox()] == [("7", True)]
+        assert [(entry.op_id, bool(entry.reason)) for entry in Admin(j).outbox()] == [("7", True)]
         assert list(j.verify()) == []
 
 
@@ -85,9 +85,9 @@ def test_drainer_killed_at_its_commit_leaves_each_entry_in_one_place(
             for stream in "abc":
                 j.enqueue(connection, stream, 1, op_id="1")
         assert subprocess.call([sys.executable, "-c", DRAINER, postgres_url, moment]) == -signal.SIGKILL
-        assert (j.head(), len(j.outbox())) == (logged, 3 - logged)
+        assert (j.head(), len(Admin(j).outbox())) == (logged, 3 - logged)
         j.drain()
-        assert ([one.stream for one in j.read()], j.outbox(), list(j.verify())) == (["a", "b", "c"], [], [])
+        assert ([one.stream for one in j.read()], Admin(j).outbox(), list(j.verify())) == (["a", "b", "c"], [], [])
 
 
 @pytest.mark.parametrize("loser", ["compact", "save_cursor"])

@@ -34,9 +34,9 @@ def test_refused_entries_are_reported_retried_and_discarded(postgres_url: str) -
     listed = run("store", "outbox", postgres_url)
     assert (listed.exit_code, listed.output.count("closed today")) == (1, 2)
     assert run_json("status", postgres_url)[0]["needs_operator"]
-    assert run("store", "outbox", "discard", postgres_url, 1, 3).exit_code == 2
-    assert run("store", "outbox", "retry", postgres_url, 1).exit_code == 0
-    assert run("store", "outbox", "discard", postgres_url, 2).exit_code == 0
+    assert run("store", "outbox", "discard", postgres_url, 1, 3, "--reason=checked").exit_code == 2
+    assert run("store", "outbox", "retry", postgres_url, 1, "--reason=checked").exit_code == 0
+    assert run("store", "outbox", "discard", postgres_url, 2, "--reason=checked").exit_code == 0
     assert [(entry["op_id"], entry["reason"]) for entry in run_json("store", "outbox", postgres_url)] == [("a", None)]
 
 
@@ -93,13 +93,13 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
         j.backup(tmp_path / "backup")
 
         assert j.drain() == 1
-        assert j.retry_refused(1)
+        assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
         assert j.drain() == 0
         assert [each.op_id for each in j.read("s")] == ["good"]
     for command in ("status", "store outbox", "store verify"):
         assert run(*command.split(), postgres_url).exit_code == 1
     assert "entry 1 is malformed" in run("store", "verify", postgres_url).stdout
-    assert run("store", "outbox", "discard", postgres_url, 1).exit_code == 0
+    assert run("store", "outbox", "discard", postgres_url, 1, "--reason=checked").exit_code == 0
     assert [
         run(*command.split(), postgres_url).exit_code for command in ("status", "store outbox", "store verify")
     ] == [0, 0, 0]

@@ -110,7 +110,7 @@ def test_reader_leaves_events_to_the_service(
     with open_service(authorize=no_debt) as service:
         service.recover(intents=lambda _: [])
         assert [each.data for each in service.read()] == [0, 1, 2, 3]
-        assert [(each.data, each.metadata) for each in service.outbox() if each.reason] == [(-9, {"via": "web"})]
+        assert [(each.data, each.metadata) for each in Admin(service).outbox() if each.reason] == [(-9, {"via": "web"})]
 
 
 def test_idle_service_takes_held_events_in_order(
@@ -139,7 +139,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         now += 300 * 10**9
         status = Admin(j).status()
         assert (status.needs_operator, status.unchecked, status.outbox, status.outbox_seconds) == (True, 1, 1, 300)
-        assert j.stats().outbox_waiting == len(j.outbox()) == 1
+        assert j.stats().outbox_waiting == len(Admin(j).outbox()) == 1
         assert list(j.verify()) == []
         assert "drain(replace_checks=True)" in run("status", postgres_url).output
         with mounted(j) as client:
@@ -159,7 +159,7 @@ def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgr
 
         reader.recover(intents=lambda _: [])
 
-        assert list(reader.outbox()) == []
+        assert list(Admin(reader).outbox()) == []
 
 
 def test_entry_is_not_held_for_a_check_that_has_just_been_removed(

@@ -7,6 +7,7 @@ import pytest
 
 import journal
 from journal._log import append, checks
+from journal.admin import Admin
 from journal.errors import JournalBusyError
 from tests.support.outbox import call_function
 from tests.support.postgres import connect
@@ -99,4 +100,4 @@ def test_event_with_too_many_values_is_refused_and_blocks_no_other(empty_postgre
         assert j.drain() == 1
 
         assert [event.op_id for event in j.read(by_word("7"))] == ["small"]
-        assert [entry.op_id for entry in j.outbox()] == ["large"]
+        assert [entry.op_id for entry in Admin(j).outbox()] == ["large"]

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import journal
+from journal.admin import Admin
 from journal.errors import UnsupportedFormatError
 from tests.support import cli, postgres
 from tests.support.releases import RC6_WITH_JOBS, STORES, Fixture, fixtures_of
@@ -106,6 +107,6 @@ def test_job_in_the_outbox_is_rejected_and_kept(postgres_url: str, tmp_path: Pat
         j.drain()
 
         assert [event.op_id for event in j.read()] == ["first", "before", "after"]
-        (entry,) = j.outbox()
+        (entry,) = Admin(j).outbox()
         assert (entry.stream, entry.op_id) == ("welcome", "ann")
         assert "1.0.0rc6" in str(entry.reason)

@@ -19,6 +19,7 @@ import msgspec
 
 import journal
 from journal import Committed
+from journal.admin import Admin
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.shop import endpoints, ledger, read_models, service, shop
 from tests.faults.chaos.shop.bugs import BUGS
@@ -244,7 +245,7 @@ class Campaign:
         # The newest worker may still be starting. It would empty the statement after we have seen it catch up.
         wait_until(lambda: read_models.built_release(self._directory) == self.faults.release(), is_expensive=True)
         self._wait_for_cursors()
-        _wait_for_zero(lambda: len(patiently(self.client.journal.outbox)))
+        _wait_for_zero(lambda: len(patiently(Admin(self.client.journal).outbox)))
         for worker in self.workers:
             worker.shut_down()
         return self.violations(is_final=True) + self._final_violations()
@@ -297,7 +298,7 @@ class Campaign:
             if behind:
                 found.append(f"cursor {name!r} is {behind} events before the end")
         found += [f"a timer is left: {timer}" for timer in j.timers()]
-        found += [f"an entry is left in the outbox: {entry}" for entry in j.outbox()]
+        found += [f"an entry is left in the outbox: {entry}" for entry in Admin(j).outbox()]
         found += [f"verify found {finding}" for finding in j.verify(deep=True)]
         if self._site.mirror:
             found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]

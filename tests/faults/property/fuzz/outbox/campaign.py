@@ -13,6 +13,7 @@ from starlette.testclient import TestClient
 import journal
 from journal import Committed, Intent
 from journal._support import sizes
+from journal.admin import Admin
 from journal.ui import create_app
 from tests.faults.property.fuzz.outbox import entries
 from tests.support import cli
@@ -91,8 +92,8 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
         assert moved.exit_code == 0, moved.output
     with journal.open(second_url) as j:
         assert _refusals(j) == refused
-        assert all(map(j.discard_refused, refused))
-        assert (j.outbox(), list(j.verify())) == ([], [])
+        assert all(Admin(j).discard_outbox(entry_id, actor="ann", reason="obsolete") for entry_id in refused)
+        assert (Admin(j).outbox(), list(j.verify())) == ([], [])
 
     kinds = Counter(reason.partition(":")[0] for reason in refused.values())
     return {"hostile": count, "valid": len(valid), "hostile and admitted": count - len(refused), **kinds}
@@ -112,7 +113,7 @@ def _fill(url: str, journal_id: str, random: Random, count: int) -> dict[int, di
 
 def _refusals(j: journal.Journal) -> dict[int, str]:
     """Return the reason of each entry by ID, after checking that none is waiting."""
-    reasons = {entry.id: entry.reason or "" for entry in j.outbox()}
+    reasons = {entry.id: entry.reason or "" for entry in Admin(j).outbox()}
     for reason in reasons.values():
         assert 0 < len(reason) <= sizes.TEXT_CHARS_MAX
         assert "FORGED" not in reason
