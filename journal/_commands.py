@@ -43,7 +43,6 @@ from journal._log.streams import Epoch, read_epochs, sequence_of
 from journal._log.tags.reading import TagSelection
 from journal._store import EPOCHS, STREAMS, Conflict, Reader, Receipt, Row, Write, read_together
 from journal._support.generics import T
-from journal._support.marks import mark_misuse
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
 from journal._timers import firing, permission, rows as timer_rows, setting
 from journal._timers.rows import TimersByStream, TimerUpdate
@@ -160,13 +159,11 @@ def execute(
     function: Callable[..., object],
     arguments: tuple[object, ...],
     *,
-    key: str | UUID | None,
+    key: str | UUID,
     actor: str,
     metadata: Mapping[str, str] | None,
 ) -> Steps[Results]:
     """Check the arguments of `Journal.execute`, and return its steps."""
-    if key is None:
-        raise mark_misuse(TypeError("execute() needs key=, such as the request's ID, to recognize a retry"))
     key = check_name(str(key) if isinstance(key, UUID) else key, "key", _KEY_BYTES_MAX)
     return new_call(ctx, hooks, run, function, arguments, key=key, actor=actor, metadata=metadata).settle()
 
@@ -184,7 +181,7 @@ def new_call(
 ) -> CommandCall:
     """Return the call of a command with a valid key, after checking its other arguments."""
     actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
-    check_command(function)
+    _check_command(function)
     try:
         request = _fingerprint(ctx, function.__qualname__, arguments, actor)
     except TypeError as error:
@@ -196,14 +193,13 @@ def new_call(
         function=function,
         arguments=arguments,
         key=key,
-        step_key=(COMMAND_KEY_PART, key),
         request=request,
         actor=actor,
         metadata=encode_metadata(metadata, ctx.tracing),
     )
 
 
-def check_command(function: object) -> None:
+def _check_command(function: object) -> None:
     """Raise `TypeError` unless a function is plain, and has no inputs that its name and arguments would not reveal."""
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>" or _has_captured_values(function):
         name = getattr(function, "__qualname__", type(function).__name__)
@@ -254,7 +250,6 @@ class CommandCall(msgspec.Struct):
     Attributes:
         run: Drives a generator in the command's thread.
         key: The text from which the IDs of the events are derived.
-        step_key: The key of the step that records the call.
         request: The fingerprint of the arguments, the function's qualified name and the actor.
     """
 
@@ -264,10 +259,14 @@ class CommandCall(msgspec.Struct):
     function: Callable[..., object]
     arguments: tuple[object, ...]
     key: str
-    step_key: Key
-    request: bytes | None
+    request: bytes
     actor: str
     metadata: bytes
+
+    @property
+    def step_key(self) -> Key:
+        """The key of the step that records the call."""
+        return COMMAND_KEY_PART, self.key
 
     def settle(self, *, fires_timers: bool = True) -> Steps[Results]:
         """Run the function until its events are stored, or until it fails on current states with an unused key."""

@@ -25,7 +25,6 @@ from journal._format.records import (
     ERASED,
     IDEMPOTENT,
     UNCERTAIN,
-    Guarantee,
     LoggedEffectRow,
     StoredEffectEvent,
 )
@@ -49,7 +48,6 @@ class EffectCall(msgspec.Struct):
 
     Attributes:
         intent: Has the key and the functions. Its options are read only from `options`.
-        guarantee: That of `options`.
         request: The fingerprint of the request.
         event_position: The position of the event that caused the effect, or 0.
         is_undeclared: Whether the effect counts as idempotent only because its `Intent` declares nothing.
@@ -74,7 +72,6 @@ class EffectCall(msgspec.Struct):
     key: Key
     encoded_key: bytes
     row_key: bytes
-    guarantee: Guarantee
     request: bytes | None
     returns: TypeCodec
     event_position: int
@@ -103,10 +100,10 @@ class EffectCall(msgspec.Struct):
             return None
         # The guarantee decides only what follows an attempt whose outcome is unknown.
         is_in_doubt = ledger.may_have_happened(entry) and not ledger.is_final(entry)
-        if entry.guarantee is not self.guarantee and is_in_doubt:
+        if entry.guarantee is not self.options.guarantee and is_in_doubt:
             return (
                 f"it was started as {entry.guarantee.label}, may have happened, and this call is "
-                f"{self.guarantee.label}; call it with its earlier idempotent=, or resolve it"
+                f"{self.options.guarantee.label}; call it with its earlier idempotent=, or resolve it"
             )
         if are_different_requests(self.request, entry.request):
             return (
@@ -118,13 +115,13 @@ class EffectCall(msgspec.Struct):
         """Return a settled state as the result of `effect` or `run_effect`."""
         entry = state.record
         if entry.phase is UNCERTAIN:
-            if self.guarantee is IDEMPOTENT:
+            if self.options.guarantee is IDEMPOTENT:
                 raise EffectUnresolvedError(self.key, "uncertain", record_of(state))
             return Uncertain()
         if entry.proof is None or entry.via is None:
             raise CorruptRecordError(state.position, "an accepted effect has no result", self.key)
         value = load_result(self.key, self.returns, state.position, entry.proof)
-        return value if self.guarantee is IDEMPOTENT else Accepted(value, entry.via.label)
+        return value if self.options.guarantee is IDEMPOTENT else Accepted(value, entry.via.label)
 
     def read_state(self) -> Read[ledger.State | None]:
         """Return the request that reads the current state."""
@@ -132,7 +129,7 @@ class EffectCall(msgspec.Struct):
 
     def encode_result(self, value: Any) -> bytes:
         """Return a result as JSON. Raise `ValueRejectedError` if it cannot be stored."""
-        is_proof = self.guarantee is AT_MOST_ONCE
+        is_proof = self.options.guarantee is AT_MOST_ONCE
         return self.returns.dump(value, PROOF_BYTES_MAX if is_proof else VALUE_BYTES_MAX)[0]
 
     def grace(self) -> int:
@@ -142,7 +139,7 @@ class EffectCall(msgspec.Struct):
 
     def is_repeatable(self, entry: StoredEffectEvent) -> bool:
         """Return whether the provider would ignore a duplicate of the attempts up to `entry`, and one may follow."""
-        if self.guarantee is AT_MOST_ONCE:
+        if self.options.guarantee is AT_MOST_ONCE:
             return False
         has_final_answer = ledger.has_succeeded(entry) or ledger.is_unconfirmed_failure(entry)
         if has_final_answer:
@@ -207,7 +204,6 @@ def new_call(
         key=key,
         encoded_key=encoded_key,
         row_key=EFFECTS + (encoded_key if len(encoded_key) <= NAME_BYTES_MAX else shorten(encoded_key)),
-        guarantee=options.guarantee,
         request=None if request is None else ctx.codec.fingerprint(request),
         returns=ctx.codec.json if returns is None else ctx.codec.of(returns, "returns"),
         event_position=event_position,

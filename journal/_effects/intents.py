@@ -56,7 +56,7 @@ def new_event(progress: Progress, state: State | None) -> StoredEffectEvent:
         previous=0,
         first_at=now,
         attempts=1,
-        guarantee=call.guarantee,
+        guarantee=call.options.guarantee,
         owner=ctx.store.owner,
         request=call.request,
         event_position=call.event_position,
@@ -109,7 +109,7 @@ def record_with(progress: Progress, outcome: Write) -> Steps[Receipt | None]:
         progress.lease = lease = yield from Acquire(
             row_key=call.row_key,
             key=call.key,
-            guarantee=call.guarantee,
+            guarantee=call.options.guarantee,
             request=call.request,
             wait=False,
             trace_ids=call.trace_ids,

@@ -74,7 +74,7 @@ def record_failure(progress: Progress, started: State, error: Exception) -> Step
     call = progress.call
     failure_kind = classify(error, permanent=call.options.permanent, not_performed=call.options.not_performed)
     did_nothing = failure_kind is not None
-    if not did_nothing and call.guarantee is AT_MOST_ONCE:  # Recording a failure would let it run again.
+    if not did_nothing and call.options.guarantee is AT_MOST_ONCE:  # Recording a failure would let it run again.
         return (yield from endings.release(progress, started, "run-failed", error))
 
     reason: str = failure_kind or "run-failed"
@@ -113,7 +113,7 @@ def record_failure(progress: Progress, started: State, error: Exception) -> Step
         yield Log("warning", "effect_failed_in_doubt", {"key": call.key, "error": text, "advice": advice})
 
     # The caller of `run_effect` gets the function's own exception, unless it is final.
-    if is_permanent or call.guarantee is AT_MOST_ONCE:
+    if is_permanent or call.options.guarantee is AT_MOST_ONCE:
         raise ledger.failed_error(call.key, state) from error
     raise CallbackError(error)
 

@@ -17,14 +17,16 @@ from journal._format.records import IDEMPOTENT, StoredEffectEvent
 
 def is_logged_as_unconfirmed(call: EffectCall) -> bool:
     """Return whether the old logs of an idempotent effect end in a refusal that no lookup had confirmed."""
-    if call.logged is None or call.guarantee is not IDEMPOTENT:
+    if call.logged is None or call.options.guarantee is not IDEMPOTENT:
         return False
     return bool(call.logged.failure) and call.logged.has_open_attempt
 
 
 def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
     """Return whether the permanent failure in the old logs may have followed an attempt that succeeded."""
-    if call.logged is None or call.guarantee is not IDEMPOTENT:  # Other effects are not repeated while in doubt.
+    if (
+        call.logged is None or call.options.guarantee is not IDEMPOTENT
+    ):  # Other effects are not repeated while in doubt.
         return False
     return call.logged.is_failure_in_doubt or ledger.is_open(state)
 

@@ -115,7 +115,7 @@ def _lost_line(line: Line, not_before: int) -> _LostLine:
     report = report_of(line)
     failure = ""
     if report in ("declined", "unconfirmed", "found-after-refusal"):
-        failure = _text(line, "error") or "The old logs show that it failed permanently"
+        failure = _error_of(line) or "The old logs show that it failed permanently"
     return _LostLine(
         key=line.fields["key"],
         position=line.position,
@@ -126,9 +126,9 @@ def _lost_line(line: Line, not_before: int) -> _LostLine:
     )
 
 
-def _text(line: Line, name: str) -> str:
-    """Return an optional field as text that is safe to store."""
-    return escape(str(line.fields.get(name) or ""))[:TEXT_CHARS_MAX]
+def _error_of(line: Line) -> str:
+    """Return the error in a line, if any, as text that is safe to store."""
+    return escape(str(line.fields.get("error") or ""))[:TEXT_CHARS_MAX]
 
 
 def report_of(line: Line) -> Report:

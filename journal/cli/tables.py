@@ -49,11 +49,10 @@ class ListCell:
     """A cell that lists values such as IDs. It may continue on the next line after any value."""
 
     values: list[str]
-    separator: str
 
     def __str__(self) -> str:
         """Join the values."""
-        return self.separator.join(self.values)
+        return _GAP.join(self.values)
 
 
 def print_table(rows: Sequence[Row], *, has_header: bool = True) -> None:
@@ -165,7 +164,7 @@ def _split(cell: object, width: int) -> list[str]:
         pieces: list[str] = []
         for value in cell.values:
             if pieces:
-                pieces[-1] += cell.separator
+                pieces[-1] += _GAP
             pieces += _WORD.findall(escape(value)) if isinstance(value, Prose) else [escape(value)]
         return _fill(pieces, width)
     return [text]

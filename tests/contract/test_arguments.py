@@ -72,8 +72,8 @@ def required_arguments(method: str) -> dict[str, Any]:
 
 
 def call_with(j: Journal, method: str, arguments: dict[str, Any]) -> Any:
-    if method == "execute":  # Its first parameters are positional, and its key is optional only in a handler.
-        return j.execute(arguments.pop("command"), arguments.pop("arguments"), **{"key": "k", **arguments})
+    if method == "execute":  # Its first parameters are positional.
+        return j.execute(arguments.pop("command"), arguments.pop("arguments"), **arguments)
     if method == "schedule" and "at" not in arguments:
         return j.schedule(**{"after": timedelta(days=1), **arguments})
     if method in ("consumer", "projection"):

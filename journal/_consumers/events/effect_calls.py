@@ -123,7 +123,7 @@ def _has_tombstone(call: EffectCall) -> requests.Steps[bool]:
 def _uncertain(call: EffectCall, state: ledger.State) -> EffectEnding:
     record = ledger.record_of(state)
     error = None
-    if call.guarantee is records.IDEMPOTENT:
+    if call.options.guarantee is records.IDEMPOTENT:
         error = errors.EffectUnresolvedError(call.key, "uncertain", record)
     is_acknowledged = state.record.via is records.VIA_RESOLVE
     if call.has_handler and (is_acknowledged or ledger.needs_operator(state.record)):

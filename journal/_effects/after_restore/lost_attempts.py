@@ -80,7 +80,7 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: _sto
         return RestoreReview(restore.restore_id, awaits_confirmation=True)
     logged = call.logged = logged_effects.pick(logged_rows)
     is_forgotten = _is_forgotten(call, logged, now)
-    is_repeatable = call.guarantee is IDEMPOTENT and not is_forgotten
+    is_repeatable = call.options.guarantee is IDEMPOTENT and not is_forgotten
     if logged is not None and is_repeatable:
         # The next intent continues the lost attempt. Even a refusal counts, because it may follow an unknown outcome.
         call.lost_since = logged.not_before or now

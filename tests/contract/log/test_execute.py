@@ -301,10 +301,11 @@ def test_function_that_cannot_be_a_command_raises_type_error(j: Journal) -> None
 
 
 def test_invalid_key_or_argument_raises(j: Journal) -> None:
+    missing_header: Any = None
     unserializable: Any = object()
 
-    with pytest.raises(TypeError, match="needs key="):
-        j.execute(deposit, "ann", [1])
+    with pytest.raises(TypeError, match="key must be a str"):
+        j.execute(deposit, "ann", [1], key=missing_header)
     with pytest.raises(TypeError, match="arguments of command deposit"):
         j.execute(deposit, "ann", unserializable, key="r1")
     for key in ("", "#" * 1025):

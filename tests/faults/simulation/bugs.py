@@ -51,7 +51,7 @@ def _unguarded(module: Any, via: Via | None) -> Bug:
 def _run_first(real: Any, progress: Progress) -> Any:
     call = progress.call
     while progress.lease is None:
-        progress.lease = yield Acquire(call.row_key, call.key, call.encoded_key, call.guarantee, call.request)
+        progress.lease = yield Acquire(call.row_key, call.key, call.encoded_key, call.options.guarantee, call.request)
     yield Run(call.intent.run, intents.new_event(progress, None))
     return (yield from real(progress))
 
