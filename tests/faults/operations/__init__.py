@@ -6,7 +6,7 @@
 - `rollbacks` makes the same repairs while version 1.0.0rc6 and this one take turns.
 - `restores` loses the latest records, by restoring a backup or by failing over.
 
-Each campaign is judged by what the provider has received. Apart from the documented limits, no effect may be duplicated,
+Each campaign is judged by the ledger of its provider. Apart from the documented limits, no effect may be duplicated,
 lost or run out of order, and the operator must be able to finish the remaining work.
 
 The tests run samples. For the long versions, see `python -m tests.faults.operations --help`.
