@@ -15,10 +15,10 @@ import journal
 from journal import Accepted, current_attempt
 from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
-from tests.faults.chaos.timers.club import Club
 from tests.faults.crash.support.renewals import MOMENTS, renew_despite_full_disk
 from tests.faults.crash.support.service import lmdb_of
 from tests.faults.powerloss.commands import WALLETS, pay
+from tests.support.club import Club
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until

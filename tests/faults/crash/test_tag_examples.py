@@ -13,7 +13,7 @@ import pytest
 import journal
 from journal import Journal
 from journal.errors import JournalUnavailableError
-from tests.faults.chaos.shop.faults import Faults, Server
+from tests.faults.chaos.faults import Faults, Server
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
 from tests.support.lines import append_line, read_lines
 from tests.support.network import Stall

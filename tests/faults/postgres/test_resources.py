@@ -14,11 +14,11 @@ import journal
 from journal import Accepted, Journal
 from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
-from tests.faults.chaos.timers.club import Club
 from tests.faults.crash.support.renewals import MOMENTS, renew_despite_full_disk
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open
 from tests.faults.powerloss.commands import WALLETS, pay
+from tests.support.club import Club
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.processes import Processes

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from journal import Retry
-from tests.faults.chaos.timers.club import PERIOD, Club, history, members_with_timers
 from tests.support.cli import json_logger
+from tests.support.club import PERIOD, Club, history, members_with_timers
 from tests.support.replication import ReplicatedServer
 from tests.support.threads import wait_until
 

@@ -20,12 +20,12 @@ import msgspec
 import journal
 from journal import Committed
 from journal.admin import Admin
+from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.shop import endpoints, ledger, read_models, service, shop
 from tests.faults.chaos.shop.bugs import BUGS
 from tests.faults.chaos.shop.checks import Checks
 from tests.faults.chaos.shop.client import Client
-from tests.faults.chaos.shop.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
 from tests.faults.chaos.shop.site import OUTAGE_ERRORS, PassingError, Site, patiently
 from tests.support.lines import read_lines
 from tests.support.processes import Processes

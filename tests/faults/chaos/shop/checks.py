@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from journal import Committed
 from journal.values import EffectRecord
+from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, Entry
 from tests.faults.chaos.shop import ledger, shop
 from tests.faults.chaos.shop.client import Client, Expectation
 from tests.faults.chaos.shop.endpoints import Answer
-from tests.faults.chaos.shop.faults import Fault, Faults
 from tests.faults.chaos.shop.operators import UncertainMail
 from tests.faults.chaos.shop.outages import LOST
 from tests.faults.chaos.shop.site import RETRY_AFTER, SILENCE, Site

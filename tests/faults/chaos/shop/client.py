@@ -19,9 +19,9 @@ import journal
 from journal import Committed, EffectFailedError, EffectUnresolvedError, Refused
 from journal.errors import CompactedCursorError
 from journal.values import EffectRecord
+from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import DEBIT, FIRST_DEBITS, Provider
 from tests.faults.chaos.shop import bank, coupons, endpoints, ledger, notices, read_models, service, shop
-from tests.faults.chaos.shop.faults import Faults
 from tests.faults.chaos.shop.operators import Operator
 from tests.faults.chaos.shop.outages import Outages
 from tests.faults.chaos.shop.site import FileLogger, Site, patiently

@@ -10,9 +10,9 @@ from journal import Accepted, Journal, NotPerformed
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectInFlightError
 from journal.values import EffectRecord
+from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.shop import notices, shop
-from tests.faults.chaos.shop.faults import Fault, Faults
 from tests.faults.chaos.shop.site import GRACE, RUN_TIMEOUT, Site
 from tests.support.lines import read_lines
 

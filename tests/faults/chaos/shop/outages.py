@@ -12,9 +12,9 @@ from journal import Committed, Journal
 from journal._consumers.progress import deferred
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log.cursors import read_row
+from tests.faults.chaos.faults import LOST_JOURNAL, Faults
 from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, Entry, Outcome, Provider
 from tests.faults.chaos.shop import ledger
-from tests.faults.chaos.shop.faults import LOST_JOURNAL, Faults
 from tests.faults.chaos.shop.notices import NOTIFY, STREAMS, Notices
 
 LOST: Final[tuple[Outcome, ...]] = ("reply lost", "request lost")

@@ -10,7 +10,7 @@ import pytest
 
 from journal import Journal
 from journal.errors import JournalFullError
-from tests.faults.chaos.timers.club import PERIOD, Club, history, join
+from tests.support.club import PERIOD, Club, history, join
 
 MOMENTS: Final = ["firing", "charge", "release"]
 """The disk fills before the timers fire, or during one of Bob's effects."""

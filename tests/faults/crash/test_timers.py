@@ -10,10 +10,10 @@ import pytest
 
 import journal
 from journal import Journal
-from tests.faults.chaos.timers.club import PERIOD, Club, history, members_with_timers
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.faults.crash.support.service import Workspace
 from tests.faults.crash.support.sweep import crash_at_each_point
+from tests.support.club import PERIOD, Club, history, members_with_timers
 from tests.support.processes import KILLED, Process, Processes
 
 PHASES = ["setting", "firing", "compensating"]

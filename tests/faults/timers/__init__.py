@@ -1,1 +1,0 @@
-"""Timers and handled failures on real stores, through kills, failovers, full disks and restores."""
