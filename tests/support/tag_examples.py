@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from docs.examples.tags import courses, invoices, prices, tokens, usernames
-from journal import Journal, Refused, Transaction, _commands
+from journal import Journal, Refused, Transaction
+from journal._commands.execution import _CommandAttempt
 
 OPTIONS: dict[str, Any] = {
     "events": courses.Event | usernames.Event | invoices.Event | prices.Event | tokens.Event,
@@ -166,12 +167,12 @@ def delay_commits(patch: pytest.MonkeyPatch) -> None:
 
 def remove_tag_guards(patch: pytest.MonkeyPatch) -> None:
     """Plant a bug: let a command commit even if a value that it has read has got another event."""
-    read = _commands._CommandAttempt.read
+    read = _CommandAttempt.read
 
-    def read_without_guards(attempt: _commands._CommandAttempt, *arguments: Any, **options: Any) -> Any:
+    def read_without_guards(attempt: _CommandAttempt, *arguments: Any, **options: Any) -> Any:
         guards = attempt._guards.copy()
         events = read(attempt, *arguments, **options)
         attempt._guards = guards
         return events
 
-    patch.setattr(_commands._CommandAttempt, "read", read_without_guards)
+    patch.setattr(_CommandAttempt, "read", read_without_guards)

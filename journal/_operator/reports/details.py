@@ -10,7 +10,7 @@ from typing import Any
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._codec.text import format_key
-from journal._commands import read_event_rows
+from journal._commands.execution import read_event_rows
 from journal._consumers.progress import deferred
 from journal._consumers.progress.ownership import live_owner
 from journal._consumers.repairs.cursor_actions import Indexes, holds_event, read_index

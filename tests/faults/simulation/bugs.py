@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from journal._backends import gaps
-from journal._commands import CommandCall
+from journal._commands.execution import CommandCall
 from journal._consumers.concurrent import attempts
 from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import Feed

@@ -14,7 +14,7 @@ import structlog
 
 from journal import Committed, Refused, SequenceConflictError
 from journal._audit.log_writer import EventLog
-from journal._commands import _RejectedError
+from journal._commands.execution import _RejectedError
 from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
 from journal._store import Receipt, Row

@@ -12,9 +12,8 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
-from journal import _commands
 from journal._codec.keys import check_name
-from journal._commands import Transaction
+from journal._commands.execution import Transaction, new_call
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
 from journal._log.hooks import Hooks
@@ -71,7 +70,7 @@ def execute_schedule(
         at = at.astimezone(UTC)  # A retry may name the same moment in another time zone.
     key = yield from _key_for("schedule", stream, op_id)
     arguments = (stream, data, op_id, name, (at, after))
-    call = _commands.new_call(ctx, hooks, run, schedule, arguments, key=key, actor=actor, metadata=metadata)
+    call = new_call(ctx, hooks, run, schedule, arguments, key=key, actor=actor, metadata=metadata)
     yield from _naming_id(call.settle(), stream, op_id)
 
 
@@ -81,7 +80,7 @@ def execute_cancel(
     """Cancel timers once for each `op_id`, even if they are due or held. See `Journal.cancel_timers`."""
     stream, name, op_id = _check_names(stream, name, op_id)
     key = yield from _key_for("cancel_timers", stream, op_id)
-    call = _commands.new_call(ctx, hooks, run, cancel_timers, (stream, name), key=key, actor="", metadata=None)
+    call = new_call(ctx, hooks, run, cancel_timers, (stream, name), key=key, actor="", metadata=None)
     yield from _naming_id(call.settle(fires_timers=False), stream, op_id)
 
 

@@ -1,0 +1,7 @@
+"""Commands: functions that load states and append events, in one commit and once for each key.
+
+    execution  runs a command with its `Transaction`, and runs it again after a conflict
+    timers     `Journal.schedule` and `Journal.cancel_timers`, the two commands that the library itself defines
+
+This package does no I/O.
+"""
