@@ -25,7 +25,7 @@ Consider `append("orders", order, op_id="7")`:
    and updates `IDENTITIES` and `STREAMS`.
 2. If the row exists, nothing is written. An equal event gets the first result, and any other is a conflict.
 3. `checks` compares `expected`, and runs the functions of `hooks`, in the same commit. From time to time, `snapshots`
-   adds the new state to it, in `SNAPSHOTS`. With `replica=`, `replicas` checks the row in `REPLICAS` or adds its
+   adds the new state to it, in `SNAPSHOTS`. With `replica=`, `checks` reads the row in `REPLICAS` or adds its
    record.
 4. `reading` returns the event while its epoch is current. `load` applies it to the snapshot, if that is older, by way
    of `folding`.

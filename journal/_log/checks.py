@@ -11,12 +11,22 @@ from msgspec.structs import replace
 
 from journal._core.requests import Steps
 from journal._format.records import OperationRecord, ReplicaRecord
-from journal._log import replicas
 from journal._log.hooks import Hooks, StreamState, as_hook
 from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
 from journal._log.streams import Epoch, sequence_of
-from journal._store import STREAMS, Conflict, Decision, DecisionCache, Reader, Receipt, Write, sequence_guard
-from journal.errors import InvalidOperationError, Refused, SequenceConflictError
+from journal._store import (
+    STREAMS,
+    Conflict,
+    Decision,
+    DecisionCache,
+    Reader,
+    Receipt,
+    Row,
+    Write,
+    replica_key,
+    sequence_guard,
+)
+from journal.errors import InvalidOperationError, OperationRefusedError, Refused, SequenceConflictError
 
 _SEQUENCE_MAX: Final = 2**62
 """No stream reaches this sequence, and its guard fits in 64 bits."""
@@ -118,7 +128,7 @@ class CheckedWrite(msgspec.Struct):
         return extended(tagged(write, self.tagging), extra)
 
     def _decide(self, extra: Write | None, reader: Reader, cache: DecisionCache) -> Write:
-        binding = replicas.bind(reader, self.replica, self.operations[0])
+        binding = _bind_replica(reader, self.replica, self.operations[0])
         sequences = self._read_sequences(reader)
         if sequences is None:
             return extended(Write(self.guards), extra)  # Positions are provisional here, but final in the conflict.
@@ -189,6 +199,27 @@ class CheckedWrite(msgspec.Struct):
         if isinstance(receipt.write.records[0], ReplicaRecord):
             return replace(receipt, position=receipt.position + 1)
         return receipt
+
+
+def _bind_replica(reader: Reader, replica: str | None, operation: OperationRecord) -> list[ReplicaRecord]:
+    """Return the records to commit before an event: a binding if `replica` is new to the stream, or else none.
+
+    A replica is a name, such as the ID of a device, that only one actor may use in a stream.
+
+    Raises:
+        OperationRefusedError: The replica belongs to another actor.
+    """
+    if replica is None:
+        return []
+    stream, actor = operation.stream, operation.actor
+    row: Row[ReplicaRecord] | None
+    (row,) = reader.get([replica_key(stream, replica)])
+    if row is None:
+        return [ReplicaRecord(stream, replica, actor, operation.at)]
+    if row.record.actor != actor:
+        # The message may reach the refused client, so it does not name the other actor.
+        raise OperationRefusedError(stream, operation.op_id, actor, f"replica {replica!r} belongs to another actor")
+    return []
 
 
 def with_sequences(guards: dict[bytes, int], expected: Mapping[str, int]) -> dict[bytes, int]:
