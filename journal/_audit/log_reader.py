@@ -13,6 +13,7 @@ import msgspec
 from journal._audit.log_files import read_file
 from journal._audit.log_lines import Fields, find_line, has_several_events
 from journal._audit.log_writer import EFFECT_EVENTS, notes_crash
+from journal._effects.after_restore.logged_effects import ACKNOWLEDGE_LOST
 from journal._effects.ledger import idempotency_keys
 from journal._format.records import KINDS, StoredEffectEvent
 from journal.errors import UnresolvedReason
@@ -28,8 +29,6 @@ EVENTS: Final = {
     **{phase.name.lower(): event for phase, (_, event) in EFFECT_EVENTS.items()},
 }
 """The log event for each kind of record, and for each phase of an effect."""
-ACKNOWLEDGE_LOST: Final = "acknowledge_lost"
-"""The action in the line for each missing effect that an operator has acknowledged."""
 ACTIONS_WITH_HEAD: Final = (ACKNOWLEDGE_LOST, "erase", "pause_consumer", "cancel_timer")
 """These may append no record. Their lines have the journal's `head`, to tell whether a backup is older."""
 _COMMIT_EVENTS: Final = set(EVENTS.values())

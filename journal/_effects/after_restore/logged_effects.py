@@ -27,6 +27,8 @@ from journal._format.records import (
 )
 from journal.errors import Key
 
+ACKNOWLEDGE_LOST: Final = "acknowledge_lost"
+"""The action in the log line for each missing effect that an operator has acknowledged."""
 _BY_CAUTION: Final = ("not-performed", "started", "succeeded")
 """If two readings of the logs end with the same line but disagree, the outcome that comes later here applies."""
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from itertools import islice
 
-from journal._audit.log_reader import ACKNOWLEDGE_LOST
 from journal._codec.keys import decode_key, encode_key, key_text, keys_with_text
 from journal._core.requests import Context, Log, Read, Steps
 from journal._effects.after_restore import logged_effects
+from journal._effects.after_restore.logged_effects import ACKNOWLEDGE_LOST
 from journal._operator.actions import duplicates
 from journal._operator.reports import missing_effects, overview
 from journal._store import PAGE_RECORDS, Decision
