@@ -279,12 +279,16 @@ class CommandCall(msgspec.Struct):
                 yield Callback(as_hook, (attempt.decide,))
                 return (yield from attempt.commit())
             except (JournalUnavailableError, CommitFailedError):
-                raise  # The key may be unreadable too, or belong to a write that is not confirmed.
+                # Don't look for the key after an outage. That read may fail as well, or it may find our own
+                # commit before the store has confirmed it, and we would report events that can still be lost.
+                raise
             except Exception as error:  # noqa: BLE001 - raised below, unless an earlier call or an old state caused it
                 failure = error
 
             due_timers, current = yield from Read(attempt.read_causes_of_failure)
-            # The key is checked first, because a retry can fail on the state that its own first call has produced.
+            # Check the key before any other cause. If an earlier call with this key has committed, our
+            # run saw that call's events, and may have raised because of them ("already paid"). The
+            # caller must get the first call's result instead of an error for a request that succeeded.
             step, tombstone = [current.rows[key] for key in attempt.step_keys]
             if tombstone is not None:
                 raise EffectPrunedError(self.step_key, tombstone.position)
@@ -294,13 +298,19 @@ class CommandCall(msgspec.Struct):
                 yield from firing.fire_before_command(self.ctx, self.hooks, due_timers)
                 continue
             if attempt.is_outdated(current):
-                continue  # This need not be a concurrent write, so `wait_timeout` does not apply.
-            if change := attempt.find_change(current):  # The function saw an old state, so it runs again.
+                # A stale cache or a restore isn't contention with another writer. Run again at once, because a
+                # command with a short `wait_timeout` would otherwise fail without ever seeing the current state.
+                continue
+            # Optimistic concurrency: another writer committed between the function's read and now. The
+            # function's events or exception came from the old state, so discard them and run it again.
+            if change := attempt.find_change(current):
                 try:
                     yield pause
                 except DeadlineError:
                     raise change from None
-            elif not isinstance(failure, _RejectedError):  # A crash can lose the commit that caused a rejection.
+            # If our write was rejected and yet nothing has changed, the server has crashed and lost the
+            # competing commit. The function didn't fail in that case, and the loop runs it again.
+            elif not isinstance(failure, _RejectedError):
                 raise CallbackError(failure)
 
     def check_retry(self, step: Row[StepRecord]) -> None:
@@ -524,7 +534,8 @@ class _CommandAttempt:
     def _count_read(self) -> None:
         """Count a load or read, and end a long run that can no longer commit.
 
-        States from different times can form a cycle that never existed, and a loop that follows it would not return.
+        Other writers can commit between two loads. For example, the function may see that A points to B, and after
+        another command has reversed that link, that B points to A. A loop that follows the links would never return.
         """
         self._read_count += 1
         if self._read_count >= self._next_check:
@@ -547,7 +558,9 @@ class _CommandAttempt:
         else:
             epoch, state = cached
             self._cached_epochs[stream] = epoch
-            self._guards[EPOCHS + stream.encode()] = epoch.position  # An erasure changes only this row.
+            # Another process may have erased the stream since we cached its state. An erasure changes only
+            # the epoch's row, so without this guard we would commit events that were based on erased data.
+            self._guards[EPOCHS + stream.encode()] = epoch.position
         self._guards[STREAMS + stream.encode()] = state.position
         return state
 

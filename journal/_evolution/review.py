@@ -84,7 +84,9 @@ def _may_affect_values(store: _store.Store, schema: Schema, misreading: Misreadi
         return True
     if not head:
         return False
-    if store.has_other_writers():  # Ask first, because a writer could store a value and close during the search.
+    # Check for other writers before the search. In the other order, the old release could append an event
+    # after our search and close before this check, and we would accept a type that misreads that event.
+    if store.has_other_writers():
         return True
     stored_values = chain(_events_of_timers(store), _events(store))
     try:

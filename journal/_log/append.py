@@ -171,7 +171,9 @@ def commit_operations(
         if were_epochs_current:
             results |= _answer_repeats(hooks.schema, new, epochs, reply)
         else:
-            results.clear()  # A reset has made the IDs of its stream new again.
+            # A stream was reset after we read its epoch, which makes its IDs new again. If we kept the repeats
+            # that we found earlier, we would report events as stored that the new epoch doesn't have.
+            results.clear()
         new = [each for each in operations if each not in results]
         are_new = were_epochs_current
         if is_indivisible and results:

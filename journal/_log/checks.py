@@ -120,9 +120,12 @@ class CheckedWrite(msgspec.Struct):
                 for stream, state in assumed.items()
             }
             snapshots = self._apply(None, cache, states, extra)
-        except (InvalidOperationError, Refused):  # The state may be out of date, or the event may be a repeat.
+        except (InvalidOperationError, Refused):
+            # Another process may have appended since we cached the state, perhaps this very event. Raising now
+            # could reject a valid event or a retry, so let `_decide` repeat the check on the stored state.
             return None
-        # Unlike a sequence, a position identifies a state even after a reset or a failover.
+        # Guard the position as well as the sequence. After a reset or a failover, other writers can bring the
+        # stream back to the same sequence with different events, and we would append on top of the wrong state.
         unchanged = {STREAMS + stream.encode(): state.position for stream, state in assumed.items()}
         write = Write(required | unchanged, self.operations, snapshots, answer=states)
         return extended(tagged(write, self.tagging), extra)
@@ -131,7 +134,9 @@ class CheckedWrite(msgspec.Struct):
         binding = _bind_replica(reader, self.replica, self.operations[0])
         sequences = self._read_sequences(reader)
         if sequences is None:
-            return extended(Write(self.guards), extra)  # Positions are provisional here, but final in the conflict.
+            # Let the store report the conflict. The row that we saw may come from an earlier write of this group
+            # commit, whose position is still provisional, and a repeated append would return that wrong position.
+            return extended(Write(self.guards), extra)
         _check_expected(self.expected, sequences)
         states: dict[str, StreamState] = {}
         for stream in self._loaders:
@@ -254,7 +259,9 @@ def extended(write: Write, extra: Write | None) -> Write:
     if extra is None:
         return write
     records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
-    restored_at = write.restored_at if extra.restored_at is None else extra.restored_at  # That of `extra` is not newer.
+    # Prefer the value in `extra`, which was taken first. If a failover happened between the two,
+    # the newer value would let the write succeed although the caller's reads may have been lost.
+    restored_at = write.restored_at if extra.restored_at is None else extra.restored_at
     return replace(
         write, guards=write.guards | extra.guards, records=records, rows=rows, restored_at=restored_at, via=extra.via
     )

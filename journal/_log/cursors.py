@@ -58,7 +58,9 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
         return _store.Write(rows=[(key, _store.encode(saved))], space_class=space_class, restored_at=restored_at)
 
     result = None
-    while not isinstance(result, _store.Receipt):  # A conflict means a failover, which may have lost the position.
+    # The write conflicts only if the server has failed over since `check`. The new server may have lost the
+    # position, so check it again. Saving it regardless would hide from the reader that its events are gone.
+    while not isinstance(result, _store.Receipt):
         restored_at = ctx.store.restored_at
         stored, old, row = yield from Read(check)
         if old and ctx.store.owner and _is_unchanged(old, row):  # A read-only handle goes on, and is refused.
@@ -99,7 +101,8 @@ def _replacement(reader: _store.Reader, name: str, old: CursorRow, new: CursorRo
 def next_revision(row: CursorRow | None, now: int) -> int:
     """Return a revision that a cursor has not had before.
 
-    A count is not enough, because a deleted cursor can return.
+    A counter would have the ABA problem. An operator could delete the cursor and save it again while its consumer is
+    busy. If the count came back to the same value, the consumer would overlook the change and overwrite it.
     """
     return max(row.revision + 1, now) if row else now
 

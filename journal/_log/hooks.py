@@ -339,6 +339,8 @@ is_inside: Final = ContextVar("journal_hook", default=False)
 
 def as_hook(function: Callable[..., T], *arguments: object) -> T:
     """Return `function(*arguments)`. While it runs, calls of any journal raise, because they could deadlock."""
-    context = copy_context()  # with a copy, an interrupt cannot leave the variable set
+    # Set the variable in a copy of the context. If we set and reset it in place, a `KeyboardInterrupt`
+    # could arrive just before the reset, and every later call of a journal in this thread would raise.
+    context = copy_context()
     context.run(is_inside.set, True)
     return context.run(function, *arguments)

@@ -66,11 +66,13 @@ _REFUSALS: Final = (
     ValueError,
     ValueRejectedError,
 )
-"""Errors that concern one entry or stream, and so must not hold up the others. `TypeError` comes from a faulty hook."""
+"""Errors that concern one entry or stream, and so must not block the others. `TypeError` comes from a faulty hook."""
 
 _CHECKS_KEY: Final = _store.META + b"checks"
 _TABLES: Final = (_store.OUTBOX, _store.HELD, _store.REFUSED)
-"""In the order in which an entry moves, so that reading one after the other misses none."""
+"""Read the tables in this order, in which entries move through them. Otherwise another handle could move an entry
+from a table that we have yet to read into one that we have already read, and we would miss it.
+"""
 
 _Entries = list[tuple[bytes, OutboxRow]]
 
@@ -140,7 +142,8 @@ def _next_page(ctx: Context, hooks: Hooks, *, is_explicit: bool) -> Steps[tuple[
         return (yield from Read(partial(first_page, start=_store.HELD))), True
 
     def read(start: bytes, reader: _store.Reader) -> tuple[list[_store.Row[None]], set[str]]:
-        # The checks come last, so that they are never older than an entry.
+        # Read the required checks after the entries. Otherwise a new release could add `validate` and enqueue
+        # an event between the two reads, and this handle would append that event without validating it.
         rows, required = _store.read_together(reader, partial(first_page, start=start), required_checks)
         return rows, required
 
@@ -197,7 +200,9 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None, *, is_explicit: 
 
 
 def count_waiting(store: Any) -> int:
-    """Count the waiting entries. In this order, one that is held meanwhile is not missed."""
+    """Count the waiting entries."""
+    # Count `OUTBOX` first. In the other order, another handle could move an entry to `HELD`
+    # between the two counts. Neither would include it, and `drain` could stop too early.
     return int(store.count(_store.OUTBOX) + store.count(_store.HELD))
 
 
@@ -281,7 +286,8 @@ def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _st
     keys = [key for key, _ in entries]
 
     def decide(reader: _store.Reader, cache: _store.DecisionCache) -> _store.Write:
-        # Compare the content too. After a failover, a new entry can have the ID of a lost one.
+        # Compare the content as well as the key. If a failover has lost the entry that we read, the application
+        # can enqueue another one with the same ID, and we would delete that entry without appending it.
         if [(row.key, entry_of(row)) for row in reader.get(keys) if row] != entries:
             raise _TakenError
         write = request.decide(reader, cache) if isinstance(request, _store.Decision) else request

@@ -25,13 +25,16 @@ def load(hooks: Hooks, stream: str, before: int) -> Steps[Loaded[Any]]:
     loader = StateLoader(hooks, stream)
     while True:
         generation = hooks.states.generation
-        # The position is checked first, so that the later reads see every record below it.
+        # Check the position before reading the stream. Otherwise another process could append up to
+        # `before` between the reads and the check, and we would return a state that lacks those events.
         yield from Read(partial(_check_position, before))
         epoch, _, snapshot = yield from Read(loader.read_start)
         try:
             state = yield from _replay(loader, stream, before, epoch, snapshot)
         except CorruptRecordError:
-            # After a concurrent compaction, reset, erasure or failover, missing events are expected.
+            # Another process may have compacted, reset or erased the stream after we read its epoch, or
+            # the server may have failed over. The replay then misses events in a healthy journal.
+            # Report corruption only if none of that has happened, and otherwise start again.
             if generation == hooks.states.generation and epoch == (yield from Read(partial(read_epoch, stream=stream))):
                 raise
         else:
@@ -73,7 +76,9 @@ def _replay(
 def _last_sequence(stream: str, before: int, start: StreamState, reader: Reader) -> int:
     """Return the sequence of the last event below a position, or that of `start` if no such event follows it."""
     position = reader.last_operation(stream, max(before - 1, 0))
-    if not position:  # The events may have been forgotten since the epoch was read.
+    if not position:
+        # `forget_events` in another process may have deleted the events since we read the epoch.
+        # Without this check, we would take the stream for empty and return a state that lacks them.
         check_not_compacted(reader, stream, start.position)
     if position <= start.position:
         return start.sequence

@@ -143,7 +143,9 @@ class Scan:
         epoch = log_streams.check_cursor(
             self._reader, self._stream, self._after, may_be_compacted=bool(self._past_compacted)
         )
-        self._first_epoch = epoch if self._can_batch else None  # It must not be older than the first page.
+        # Keep the epoch only if it was fetched together with the first page. A local store reads that page
+        # later, and if the stream were reset in between, the scan would start in an epoch that has ended.
+        self._first_epoch = epoch if self._can_batch else None
 
     def pages(self, schema: Schema, limit: int) -> Iterator[list[Committed]]:
         """Yield up to `limit` decoded events, in pages."""
@@ -153,7 +155,8 @@ class Scan:
             if not operations:
                 continue
             self.largest_event_bytes = max(map(len, operations))
-            # Epochs are never older than the page, so they account for every payload that the page lacks.
+            # The epochs are read with the page or after it. If we read them first, another process
+            # could compact in between, and we would report the payloads that it dropped as corruption.
             found, failure = schema.decode_page(operations), None
             if not found or len(found) > limit or not self._sees_all(found):
                 found, failure = self._decode_each(schema, self._visible(operations, after), limit)
@@ -243,7 +246,9 @@ class Scan:
         if self._can_batch and self._stream is None:  # A named stream's epoch comes with each page anyway.
             self._reader = _store.read_ahead(self._reader, self.next_read(wanted), read_last_dropped)
         operations = self._read_page(wanted)
-        if after < read_last_dropped(self._reader):  # Read this last, to notice a concurrent compaction.
+        # Check for compaction after reading the page, not before. Otherwise another process could compact
+        # between the check and the read, and we would return a page with events silently missing.
+        if after < read_last_dropped(self._reader):
             self._check_past_compacted(after)
             self.was_below_floor = True
         return operations
@@ -327,7 +332,9 @@ class Scan:
                 yield envelope
             else:
                 stored = self._reader.read_log(envelope.position - 1, 1)[0].record
-                if not (is_erased(stored) or isinstance(stored, PrunedRecord)):  # It may just have been forgotten.
+                # `forget_events` in another process may have deleted an erased event since we read the
+                # page. We then find a pruned record in its place, which must not be reported as corruption.
+                if not (is_erased(stored) or isinstance(stored, PrunedRecord)):
                     raise CorruptRecordError(envelope.position, "its payload is missing", stream=envelope.stream)
 
 

@@ -68,7 +68,9 @@ class Schema:
     @property
     def shapes(self) -> dict[str, DeclaredShape]:
         """The shape of each declared type, by its stored name."""
-        if self._shapes is None:  # `cached_property` takes a lock on Python 3.11, which is unsafe across a fork.
+        # Avoid `cached_property`, which takes a lock on Python 3.11. If another thread
+        # forked while we held that lock, the child would inherit it locked and hang here.
+        if self._shapes is None:
             self._shapes = shapes_of(self.names, self._codec)
         return self._shapes
 

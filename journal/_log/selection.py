@@ -77,7 +77,8 @@ class LogSelection:
         return Scan(reader, self._stream, self._after, through=self._through, types=self._types, size=size)
 
     def _pages_forwards(self, reader: Reader) -> Iterator[list[Committed]]:
-        # The caller may have written since `check_start` fetched the first page.
+        # `check_start` fetched the first page when `read` was called. If this handle has appended between that
+        # call and the start of the iteration, fetch the page again, or the caller would miss its own events.
         is_current = self._store.known_head() == self._checked_head
         scan = self._scan if is_current else self._new_scan(reader)
         left = self._limit

@@ -100,7 +100,8 @@ def check_snapshot(hooks: Hooks, stream: str) -> Steps[Finding | None]:
         finding = yield from _check_complete(hooks, loader, stream, epoch, sequence, snapshot)
     if finding is None:
         return None
-    # After a concurrent compaction or reset, missing events are expected.
+    # Another process may have compacted or reset the stream during our replay, which removes events that we
+    # were about to read. Drop the finding in that case, or `verify` would report a healthy stream as damaged.
     is_unchanged = epoch == (yield from Read(partial(read_epoch, stream=stream)))
     return finding if is_unchanged else None
 
@@ -222,7 +223,9 @@ class StateLoader:
                 start = yield from _run_hooks(self.choose_start, epoch, start, snapshot)
             state = yield from self.replay(start, sequence, events)
         except CorruptRecordError:
-            # After a concurrent compaction, reset or failover, missing events are expected.
+            # Another process may have compacted or reset the stream since `read_first`, or the server
+            # may have failed over. The replay then misses events in a healthy journal. Report
+            # corruption only if none of that has happened, and otherwise let the caller read again.
             if generation == states.generation and epoch == (yield from Read(partial(read_epoch, stream=self._stream))):
                 raise
             return None
@@ -282,7 +285,9 @@ class StateLoader:
         snapshot = read_snapshot(reader, self._stream, epoch)
         if snapshot is None or snapshot.position < epoch.last_dropped:
             return epoch, sequence, None
-        return epoch, max(sequence, snapshot.sequence), snapshot  # it may be from a concurrent append
+        # Another writer may have appended and saved a snapshot between our two reads. The snapshot is then ahead of
+        # `sequence`, and the replay would report that mismatch as corruption unless we take the higher one.
+        return epoch, max(sequence, snapshot.sequence), snapshot
 
     def replay(self, state: StreamState, sequence: int, events: list[bytes] | None = None) -> Steps[StreamState]:
         """Apply the stored events through a sequence, page by page. Start with `events` if they follow the state."""

@@ -82,7 +82,9 @@ def confirm_restored(
             "or accept that with without_logs=True or --without-logs"
         )
     are_complete = False
-    if files:  # The confirmation is written last, so an interrupted call can be repeated.
+    # Store what the logs show before writing the confirmation. In the other order, a crash between the two
+    # would leave consumers running without knowing which effects have happened, and they would repeat those.
+    if files:
         allowed = None if restore.confirmed_at else max_missing  # Once effects run, any further line helps.
         are_complete = yield from _remember_logged(partial(read_logged, ctx.store, files, allowed))
     now = max(ctx.now(), 1)  # A `confirmed_at` of 0 means unconfirmed.
@@ -90,7 +92,9 @@ def confirm_restored(
 
     def confirm(reader: _store.Reader, _: Any = None) -> _store.Write:
         row = _store.read_restored(reader)
-        if row is None or row.restore_id != restore.restore_id:  # Another failover may have lost the batches.
+        # If the server has failed over again since we stored the logged effects, it may have lost
+        # some of them. Confirming that newer restore would let those effects run a second time.
+        if row is None or row.restore_id != restore.restore_id:
             return _store.Write()
         confirmed = row
         if not row.confirmed_at:
@@ -103,7 +107,9 @@ def confirm_restored(
             confirmed = replace(confirmed, has_complete_logs=True)
         if trust_lookups is not None:
             confirmed = replace(confirmed, trusts_lookups=trust_lookups)
-        if pass_logged:  # The operator has not seen later events, and one of them may reuse the ID of a lost event.
+        # Cover only the events that are stored now. The service may later append a different event
+        # with the ID of a lost one, and passing its effects as already done would lose them.
+        if pass_logged:
             confirmed = replace(confirmed, passes_logged_through=reader.head())
         if ignored:  # For the same reason, this covers only the events that are stored now.
             limits = dict.fromkeys(ignored, through or reader.head())
@@ -117,7 +123,9 @@ def confirm_restored(
     if not preview.answer:  # Nothing would change, so the writer lock is not needed.
         return False
     receipt = yield _store.Decision(confirm)
-    if not receipt.write.answer:  # Another confirmation or a failover came first.
+    # Another operator may have confirmed since the preview, or the server may have
+    # failed over. We have then written nothing, and must not log a confirmation.
+    if not receipt.write.answer:
         return False
     yield Log("info", "journal_confirmed", {"restore_id": restore.restore_id, "head": restore.head})
     return True

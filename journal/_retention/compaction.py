@@ -234,9 +234,13 @@ def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
     def decide(
         left: records.DeletionRow, reached: int, rewrites: Any, reader: _store.Reader, _: object
     ) -> _store.Write:
-        if _read_deletion(reader, stream) != left:  # a concurrent compaction came first
+        # Another process may have advanced or extended this deletion since we read the batch. Overwriting
+        # its row with our older range could end the deletion early, and leave compacted payloads on disk.
+        if _read_deletion(reader, stream) != left:
             return _store.Write(space_class=_store.SpaceClass.CLEANUP)
-        if read_epoch(reader, stream).has_erasures:  # Do not overwrite the fingerprint of a concurrent erasure.
+        # Another process may have erased some of these events since we read them. Our copies lack the
+        # erasure's mark, so writing them back would allow an erased ID to be appended again after a reset.
+        if read_epoch(reader, stream).has_erasures:
             current = reader.get([_store.identity_key(stream, record.epoch, record.op_id) for _, record in rewrites])
             erased = {row.position for row in current if row and records.is_erased(row.record)}
             rewrites = [(position, record) for position, record in rewrites if position not in erased]
@@ -271,7 +275,8 @@ def _read_droppable(
     page = reader.read_operations(stream, left.after, count)
     envelopes = [envelope for envelope in map(decode_envelope, page.operations) if envelope.position <= left.through]
     rows = reader.get([_store.identity_key(stream, envelope.epoch, envelope.op_id) for envelope in envelopes])
-    # `forget_events` may just have deleted an event, and its ID may already be in use again.
+    # Between the two reads above, `forget_events` may have deleted an event, and a writer may have
+    # reused its ID. Check the position again, or we would drop the payload of that new event.
     droppable = [row for row in filter(None, rows) if row.record.payload and row.position <= left.through]
     return droppable, left.through if page.is_last else page.through
 
@@ -299,7 +304,9 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
             has_erasures=epoch.has_erasures,
         )
         rows = [(_store.SNAPSHOTS + stream.encode(), None), *floor_deletions(stream, epoch), *timer_deletions]
-        rows.append((TAG_RESETS, b""))  # A command may have read some of the stream's events through a tag.
+        # A running command may have read this stream's events through a tag, without guarding the stream. It does
+        # guard this row, so changing the row keeps it from committing on the basis of events that the reset hides.
+        rows.append((TAG_RESETS, b""))
         return _store.Write({}, [record], rows, answer=record.epoch)
 
     return int((yield _store.Decision(decide)).write.answer)

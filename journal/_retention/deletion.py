@@ -73,7 +73,9 @@ class Deletion:
         rows_under = {}
         for prefix, positions in zip(prefixes, located, strict=True):
             rows = [Row(key, position, found[position]) for key, position in positions.items()]
-            if any(row.key not in index_keys(row.record) for row in rows):  # Another process has just deleted it.
+            # Another process may have deleted a record between `locate` and `read_log`. We then hold the pruned
+            # record that replaced it, which the caller would mistake for an effect. Plan the batch again.
+            if any(row.key not in index_keys(row.record) for row in rows):
                 raise SplitError
             rows_under[prefix] = rows
         return rows_under

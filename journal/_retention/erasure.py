@@ -96,7 +96,9 @@ def erase_stream(ctx: Context, stream: Any) -> Steps[int]:
         for start in range(0, len(positions), _BATCH_OPERATIONS)
     ]
     plan, at = _Plan(ctx), ctx.now()
-    for build in batches:  # Find any obstacle before the first change.
+    # Plan every batch once before changing anything. If a later batch turned out to have an unfinished effect
+    # or an unread event, we would otherwise stop with the stream half erased and its state already gone.
+    for build in batches:
         yield from Read(partial(plan.make, build), is_long=True)
 
     def begin(reader: Reader, _: object) -> Write:
@@ -139,7 +141,9 @@ def _mark_stream(reader: Reader, stream: str, at: int) -> Write:
 
 def _check_drained(stream: str, reader: Reader) -> None:
     """Raise if an entry of a stream waits in the outbox. Deleting it would lose work."""
-    for table in (OUTBOX, HELD):  # In this order, an entry that is held meanwhile is not missed.
+    # Scan the tables in the order in which entries move. Otherwise another handle could move an entry from `OUTBOX`
+    # to `HELD` between the scans. We would miss it, and its content would be appended after the erasure.
+    for table in (OUTBOX, HELD):
         for entry in map(entry_of, scan_all(reader, table)):
             if entry.stream == stream:
                 reason = (

@@ -64,7 +64,9 @@ class Holds:
         self._hooks = hooks
         self.restored_at = ctx.store.restored_at
         self.cutoff = ctx.now() - options.period_ns
-        # What the commit checks is read first, so that it also notices a change during the later reads.
+        # Start with the values that the commit compares: the head, cursors, tags and actions. If we read
+        # the head after the effects, for example, another process could start an effect in between. Neither
+        # our scan nor `is_current` would see that effect, and we would delete its event.
         self._head = reader.head()
         self._cursors = read_cursors(reader)
         self._read_models = _read_model_names(reader)

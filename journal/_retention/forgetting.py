@@ -180,7 +180,9 @@ class _ForgetBatch:
         prefixes = {prefix for each in self._prefixes.values() for prefix in each}
         self._rows_under = deletion.read(sorted(prefixes))
         for prefix in prefixes:
-            if len(self._rows_under[prefix]) >= ROWS_PER_PREFIX_MAX:  # An event and its effects must go in one write.
+            # Read all the rows, because an event and its effects must be deleted in one write. After a crash
+            # between two writes, we would have effects that no pass finds, or an event whose effects look new.
+            if len(self._rows_under[prefix]) >= ROWS_PER_PREFIX_MAX:
                 self._rows_under[prefix] = all_rows(reader, prefix)
         self._own = {event.position: self._own_rows(event) for event in events}
         self._late = read_late_events(reader)

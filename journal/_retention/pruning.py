@@ -68,7 +68,9 @@ def handled_by_each_cursor(reader: _store.Reader, cursors: list[SavedCursor], he
     """Yield the position before each cursor's first unread event and before each skipped one, with its name."""
     for saved in cursors:
         yield lag.handled_through(reader, saved.stream, saved.cursor, head), saved.name
-        # The actions are read after the cursor, so that an event which is skipped meanwhile counts as one or the other.
+        # Read the actions after the cursor. Otherwise an operator could skip an event between
+        # the two reads, and its consumer could move on. The event would count as neither unread
+        # nor skipped, and we would prune results that it needs when it is retried.
         skipped = cursor_actions.read_skipped(reader, cursor_actions.read_actions(reader, saved.name))
         yield from ((position - 1, saved.name) for position in skipped)
 

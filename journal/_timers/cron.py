@@ -65,7 +65,9 @@ def declare(
     yield from permission.record_hooks(ctx, hooks)
     update = TimerUpdate([stream], change, now)
     while isinstance((yield from update.commit(Decision(start_log))), Conflict):
-        pass  # Another process has just started the log.
+        # Another process wrote the log's first record at the same moment. That
+        # rejected our whole write, including the timer, so commit the timer again.
+        pass
 
 
 def _redeclare(old: TimerRow, declared: TimerRow, now: int, restore: RestoredRow | None) -> TimerRow:

@@ -57,7 +57,8 @@ class Firing:
 
         If a stream turns out to have another first timer, some may stay due. The caller then reads them again.
         """
-        # A payment that was enqueued in time must come before its timeout.
+        # Drain the outbox first. The application may have enqueued a payment just before the deadline, and
+        # if the timer's event reached the log ahead of it, we would expire an order that was paid in time.
         yield from outbox.drain(self._ctx, self._hooks)
         sequences = yield from Read(partial(_read_sequences, timers))
         return (yield from self._fire_or_bisect(timers, sequences))
@@ -133,10 +134,14 @@ class Firing:
             is_single_cron = len(ticks) == len(successors) == 1
             if not is_single_cron:
                 raise
-            results = []  # The tick has fired with another release's event, and then the clock has gone back.
+            # Another release fired this tick with a different event, and then the clock went back, which
+            # made the tick due again. Count it as fired, or the timer would fail on this ID forever.
+            results = []
         for timer, result in zip(ticks, results, strict=False):
             has_lost_its_id = result.repeated and not timer.cron and not self._is_forced
-            if has_lost_its_id:  # An append has used the ID, and removing the timer as a repeat would drop it.
+            # The application has appended an equal event with this ID since the timer was set. If we took that
+            # for an earlier firing and removed the timer, nothing would happen at the timer's deadline.
+            if has_lost_its_id:
                 raise errors.IdentityConflictError(result.stream, result.op_id, result.position, is_for_timer=True)
         count = sum(not result.repeated for result in results)
         if not count:  # The events were already stored, so nothing has been committed yet.
@@ -164,7 +169,8 @@ class Firing:
         self, ticks: dict[TimerRow, TimerRow], successors: list[TimerRow], reader: Reader, stored: TimersByStream
     ) -> TimersByStream:
         """Return the timers that remain after the commit. Raise `_OutdatedError` if it must not happen."""
-        # A failover may have lost a cancellation, or a payment that the outbox had just delivered.
+        # If the server has failed over since we read the timers, it may have lost a cancellation, or a payment
+        # that we had just drained from the outbox. Firing now could expire an order that has been paid.
         if self._ctx.store.restored_at != self._restored_at:
             raise _OutdatedError
         if not self._is_forced:
@@ -179,7 +185,9 @@ class Firing:
         return remaining
 
     def _check_still_due(self, ticks: dict[TimerRow, TimerRow], reader: Reader, stored: TimersByStream) -> None:
-        now = self._ctx.now()  # The clock may have been corrected since the timers were read.
+        # Read the clock again. It may have been ahead when we chose these timers, and been corrected while
+        # we waited for the writer lock. With the earlier reading, we would fire them before they are due.
+        now = self._ctx.now()
         are_due = all(tick.at <= now for tick in ticks.values())
         are_first = rows.first_timers(stored) == list(ticks)
         if not (are_due and are_first) or permission.is_restore_unconfirmed(reader):

@@ -64,7 +64,8 @@ def _repair_queues() -> Steps[None]:
     all_streams = yield from Read(_streams_with_timers, is_long=True)
     for streams in _batches(all_streams):
         yield rows.requeue(streams)
-    # The alarm may only end once every stream is back in its queue, so any leftovers are deleted last.
+    # Delete the damaged rows last. They are what makes `journal status` report the problem, so if we deleted
+    # them first and then crashed, the timers that weren't back in a queue would silently never fire.
     leftovers = yield from Read(_find_damaged, is_long=True)
     yield rows.requeue([], leftovers)
 

@@ -36,7 +36,8 @@ def prepare(ctx: Context, hooks: Hooks, events: Sequence[NewOperation], *, are_n
     seen = hooks.seen_tags
     if seen is None or seen.restored_at != ctx.store.restored_at or _find_lacking(hooks, events, seen.required):
         return Write({TAG_COMPLETE: 0}, tags=keys)  # This holds only in a journal that has no tags.
-    # After a failover, another row can have the same position.
+    # The position alone isn't enough. After a failover, another process can store a different list of tags at
+    # the same position. Our guard would still hold, and we would append events that those tags never find.
     return Write({TAG_COMPLETE: seen.position}, tags=keys, restored_at=seen.restored_at)
 
 

@@ -54,7 +54,9 @@ class Build:
         mark = yield from read_mark
         if mark.is_complete:
             return False
-        if ctx.store.restored_at != self._restored_at:  # The log may now end earlier.
+        # A failover since the last page may have lost the end of the log. Choose the end of the build again, or
+        # we would keep working toward a position from the lost history, with writes that the store rejects.
+        if ctx.store.restored_at != self._restored_at:
             self._restored_at = ctx.store.restored_at
             self._end = None
             return True
@@ -62,7 +64,8 @@ class Build:
             if mark.since is None:
                 yield Decision(partial(marks.require, declared, ctx.now()))
                 mark = yield from read_mark
-            # A writer that lacks the tag may have cleared `since`.
+            # A writer that lacks the tag may have marked it as behind between our write and the read above, which
+            # clears `since`. Build up to the head then, because competing with that writer might never end.
             self._end = mark.since or int((yield from Read(head)))
         if mark.through >= self._end:
             return False

@@ -87,7 +87,9 @@ def _lacking_rows(reader: Reader, declared: DeclaredTag, scan: TagScan) -> Itera
     """Yield the events of the next page for which the mark promises rows that a read would not find."""
     name = declared.tag.name
     page = [(event, [tag_value_key(name, value) for value in values]) for event, values in scan.next_page()]
-    keys = {declared.mark_key}  # One read sees it together with the rows, even during a build.
+    # Read the mark together with the rows. If we read it afterwards, a build in another process
+    # could add rows and advance the mark in between, and we would report those rows as lost.
+    keys = {declared.mark_key}
     for event, value_keys in page:
         keys.update(value_keys)
         keys.update(key + pack_u64(event.position) for key in value_keys)

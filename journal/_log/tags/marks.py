@@ -35,7 +35,9 @@ def require(declared: DeclaredTag, at: int, reader: Reader, _: object) -> Write:
     """Return the write after which every writer adds the rows of a tag, or marks it as behind."""
     mark_row, required_row = reader.get([declared.mark_key, TAG_COMPLETE])
     mark = mark_of(mark_row)
-    if mark.since is not None:  # Another build has started.
+    # Another build may have required the tag since our caller read the mark. Moving `since` forward
+    # would put it past the end of that build, which would then finish without completing the tag.
+    if mark.since is not None:
         return Write()
     required = required_of(required_row)
     required[declared.mark_key] = RequiredTag(declared.tag.name, declared.stored_names)
@@ -71,10 +73,14 @@ def add_rows(declared: DeclaredTag, backfill: Backfill, at: int, reader: Reader,
     """Return the write that adds some missing rows of a tag, and advances its mark."""
     mark = read_mark(reader, declared)
     continues_mark = backfill.after <= mark.through < backfill.through
-    if not continues_mark:  # Another build was faster, or `reindex` dropped the rows.
+    # The rows were computed without the writer lock. If another build has passed them since, we would move the
+    # mark back. If `reindex` has dropped the tag's rows, we would mark earlier events as indexed that aren't.
+    if not continues_mark:
         return Write()
     has_lost_part = backfill.earlier_keys and None in reader.get(backfill.earlier_keys)
-    if has_lost_part:  # If `reindex` drops rows of the first page, the mark does not show it.
+    # `reindex` may have run between two parts of the first page. The mark is at 0 both before and after that,
+    # so the check above passes, and we would mark the page as indexed although its earlier parts are gone.
+    if has_lost_part:
         return Write()
     if not backfill.is_partial:
         left_out = tuple(sorted({*mark.left_out, *backfill.left_out}))

@@ -96,7 +96,11 @@ class TagSelection:
         return self._value in self._hooks.tag_values(self._declared, ref, event.data)
 
     def _read_start(self, reader: Reader) -> None:
-        """Read the guarded rows, and then the first page, so that the guards are never newer than the events."""
+        """Read the guarded rows, and then the first page.
+
+        In the other order, another writer could append a matching event between the two reads. The guards would
+        include that event while the page didn't, and a command would commit without having seen it.
+        """
         mark_key = self._declared.mark_key
         keys = [self._value_key, mark_key, TAG_RESETS]
         read_guarded = methodcaller("get", keys)
@@ -107,7 +111,9 @@ class TagSelection:
         self._mark = marks.mark_of(rows[mark_key])
         self._first_page = None
         if not self._mark.is_complete:
-            self.guards[mark_key] = _NO_POSITION  # A new event need not change any of the rows.
+            # While the tag is incomplete, another writer can append a matching event without touching any guarded
+            # row. A command would then commit without having seen that event, so give it a guard that fails.
+            self.guards[mark_key] = _NO_POSITION
             self._indexed = self._mark.through
             self._end = reader.head()
             return
@@ -175,7 +181,9 @@ class TagSelection:
         reader = read_ahead(reader, read_page, read_mark)
         (mark_row,) = read_mark(reader)
         page = read_page(reader)
-        # Each read of a local store has its own snapshot. The rows may have been dropped, and even built again.
+        # Each read of a local store has its own snapshot. `reindex` can drop the rows just before
+        # we read the page, and another reader can rebuild them just after. The mark would look
+        # complete both times while our page lacks events, so require the very same row.
         if read_mark(reader) != [mark_row]:
             return None
         mark = marks.mark_of(mark_row)
