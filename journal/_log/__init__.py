@@ -41,4 +41,6 @@ consumers pass it.
 `enqueue` puts an event into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
 same commit, or moves the entry to `REFUSED`. `restores` identifies the cursors that were lost in a restore. `streams`
 derives a stream's epoch, floor and sequence from its rows.
+
+This package does no I/O. For the lines that go to the service's logger, see `journal._audit`.
 """

@@ -1,7 +1,7 @@
-"""The decisions of an operator that `Journal` offers.
+"""What an operator can see and change. `Admin`, the command line and the web pages are built on it.
 
-    resolution    resolves or clears an effect
-    confirmation  reports and confirms a restore
+    actions  changes, such as resolving an effect or skipping an event
+    reports  queries, such as the status, together with their advice
 
-The other actions of operators are in `journal._operator.actions`.
+This package does no I/O. Erasure is in `journal._retention`, and confirming a restore is in `journal._restore`.
 """

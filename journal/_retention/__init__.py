@@ -1,11 +1,13 @@
-"""Deleting old records. Nothing here may let an effect run again by accident.
+"""Deleting old records and erasing content, without ever letting an effect run again by accident.
 
     pruning      replaces old effects and steps with tombstones
-    compaction   drops the old events of a stream
+    compaction   drops the old events of a stream, or resets it
+    erasure      removes content on request, and keeps the IDs and keys
     forgetting   deletes old events with their IDs and effects, and leaves no tombstones
     event_holds  collects the reasons why `forgetting` has to keep an event
     dependents   finds the cursors and effects that still need an event
+    history      reads the records that belong to one effect or event
     deletion     builds the write that deletes a batch
 
-`journal._retention.erasure` erases content.
+This package does no I/O.
 """

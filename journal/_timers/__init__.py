@@ -14,5 +14,7 @@ These are the modules, from the highest layer to the lowest:
     reports     lists timers, and summarizes them for `journal status`
     checking    finds the timers that damage keeps from firing
     permission  decides whether a handle may fire a timer
-    rows        reads and writes timers, and keeps their queues in step
+    rows        reads and writes timers, keeps their queues in step, and has the limits for a stream
+
+This package does no I/O, and gets the time from `Context.now`. The thread that polls is in `journal._runtime`.
 """

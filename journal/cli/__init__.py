@@ -2,6 +2,8 @@
 
 The commands in `journal.cli.app` are imported lazily, so that a missing extra produces a helpful error and the demo's
 subprocesses start quickly.
+
+This package may do I/O.
 """
 
 import codecs
