@@ -232,8 +232,8 @@ def _no_line(entry: LogEntry, expected: str) -> str:
     if entry.fields.get("via") != "resolve":
         return problem
     return (
-        f"{problem}; an operator resolved it, which `journal resolve` and `journal ui` log to a file only with "
-        "JOURNAL_LOG or --log; include that file in the audit"
+        f"{problem}. An operator resolved it, which `journal resolve` and `journal ui` log to a file only with "
+        "JOURNAL_LOG or --log. Include that file in the audit."
     )
 
 

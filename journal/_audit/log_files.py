@@ -83,13 +83,13 @@ def read_file(path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[
             yield number, text.decode(errors="replace")
     except _LongLineError as error:
         raise ValueError(
-            f"line {error} of {path} is longer than {_LINE_BYTES_MAX // 2**20} MiB; "
-            "shorten it, but keep any log events of the journal that it contains"
+            f"line {error} of {path} is longer than {_LINE_BYTES_MAX // 2**20} MiB. "
+            "Shorten it, but keep any log events of the journal that it contains."
         ) from None
     except _UnreadableError as error:
         raise ValueError(f"cannot read {path}: {error}") from None
     except (OSError, EOFError, zlib.error) as error:
-        raise ValueError(f"cannot read {path}: {error}; pass an intact copy or omit the file") from error
+        raise ValueError(f"cannot read {path}: {error}. Pass an intact copy or omit the file.") from error
 
 
 def _stored_lines(path: Path, on_progress: Callable[[int], None]) -> _Lines:
@@ -131,7 +131,7 @@ def _require_text(lines: _Lines) -> _Lines:
     # Invalid bytes alone may be a torn character, or another program's text in Latin-1.
     is_binary = has_controls and has_invalid_bytes
     if is_binary and not has_events:
-        raise _UnreadableError("it is not UTF-8 text; unpack or convert it, or omit the file if it is not a log")
+        raise _UnreadableError("it is not UTF-8 text. Unpack or convert it. If the file isn't a log, leave it out.")
 
 
 def _decode_journald(lines: _Lines) -> _Lines:

@@ -112,14 +112,14 @@ def _checked_lines(
                 _check_complete(line)
         except JoinedLinesError:
             raise ValueError(
-                f"line {number} of {path} has several log events; "
-                "pass the original logs, or put each event on its own line"
+                f"line {number} of {path} has several log events. "
+                "Pass the original logs, or put each event on its own line."
             ) from None
         except (LookupError, ValueError, RecursionError):
             if text.endswith("\n"):
                 raise ValueError(
-                    f"cannot read line {number} of {path}: it is incomplete or has an unsupported format; "
-                    "check any effect that it names with the provider, then repair or delete the line"
+                    f"cannot read line {number} of {path}: it is incomplete or has an unsupported format. "
+                    "Check any effect that it names with the provider, then repair or delete the line."
                 ) from None
             line = None
         if line:
@@ -129,7 +129,7 @@ def _checked_lines(
             warn(f"the last line of {path} is cut off; check any effect that it names with the provider")
     if number and not is_related:
         raise ValueError(
-            f"{path} has no lines of journal {journal_id}; omit the file only if its process did not use this journal"
+            f"{path} has no lines of journal {journal_id}. Omit the file only if its process did not use this journal."
         )
 
 
@@ -147,7 +147,7 @@ def _check_key(line: Line) -> None:
     if has_changed_key(line):
         raise ValueError(
             f"the key in line {line.number} of {line.path} does not match its effect_digest, so one of them was quoted "
-            "or masked, as in a CSV export; pass the original logs, or restore the line's original text"
+            "or masked, as in a CSV export. Pass the original logs, or restore the line's original text."
         )
 
 

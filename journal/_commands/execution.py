@@ -204,8 +204,8 @@ def _check_command(function: object) -> None:
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>" or _has_captured_values(function):
         name = getattr(function, "__qualname__", type(function).__name__)
         raise TypeError(
-            f"{name} cannot be a command, because a retry is recognized by the function's name and arguments; "
-            "use a module-level function instead of a lambda, partial, closure or bound method"
+            f"{name} cannot be a command, because a retry is recognized by the function's name and arguments. "
+            "Use a module-level function instead of a lambda, partial, closure or bound method."
         )
     if is_coroutine_function(function):
         raise TypeError(f"command {function.__qualname__} must be a plain def; under asyncio it runs in a thread")

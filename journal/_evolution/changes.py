@@ -23,7 +23,7 @@ class Misreading(msgspec.Struct, frozen=True):
     Attributes:
         text: The problem and a way forward.
         cls: The class that the affected values are read as, or `None` if they were stored without a name.
-        harmless_if: The condition under which it is safe to overrule the refusal.
+        harmless_if: The condition under which it is safe to open the journal anyway.
     """
 
     text: str
@@ -75,7 +75,7 @@ class Comparison:
         return bool(self._changed) or has_lost_upcast
 
     def misreadings(self) -> Iterator[Misreading]:
-        """Yield the changes for which a release is refused."""
+        """Yield the changes for which a release is rejected."""
         for sole in self._successors:
             if self._is_current(self._histories[sole]):
                 yield from self._confused_types(self._histories[sole])

@@ -69,7 +69,7 @@ def _misread_nameless_events(reader: _store.Reader, schema: Schema, recorded: li
     soles = nameless_events.former_soles(schema, recorded)
     if not soles:
         return []
-    # Only an event that was found justifies a refusal, so a long or damaged journal still opens.
+    # Only an event that was found justifies an error, so a long or damaged journal still opens.
     for payloads in (_events_of_timers(reader), _events(reader, past_compacted=("",))):
         with contextlib.suppress(_SearchTooLongError, CorruptRecordError, msgspec.DecodeError, UnicodeDecodeError):
             for payload in payloads:

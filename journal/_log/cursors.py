@@ -63,7 +63,7 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
     while not isinstance(result, _store.Receipt):
         restored_at = ctx.store.restored_at
         stored, old, row = yield from Read(check)
-        if old and ctx.store.owner and _is_unchanged(old, row):  # A read-only handle goes on, and is refused.
+        if old and ctx.store.owner and _is_unchanged(old, row):  # A read-only handle goes on, and then raises.
             return
         result = yield from _store.Decision(decide)
     yield from _log_move(name, old, row.cursor)
@@ -82,8 +82,8 @@ def _check_stream_change(name: str, saved_stream: str | None, new: CursorRow) ->
         return
     others = "all streams" if new.stream is None else f"stream {new.stream!r}"
     raise ValueError(
-        f"cursor {name!r} belongs to stream {saved_stream!r}, so it would skip earlier events of {others}; "
-        "use a new name, or call delete_cursor() to start again from the first event"
+        f"cursor {name!r} belongs to stream {saved_stream!r}, so it would skip earlier events of {others}. "
+        "Use a new name. If you want to start again from the first event, call delete_cursor()."
     )
 
 

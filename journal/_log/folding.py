@@ -2,7 +2,7 @@
 
 A cached state, a snapshot and a full replay must agree, although only the first two have been stored as JSON. So by
 default, `apply` always receives a state that was decoded from JSON. With `copy=False`, a replay passes each result to
-the next call instead, and a state is refused if `apply` could tell it from its decoded copy.
+the next call instead, and a state is rejected if `apply` could tell it from its decoded copy.
 
 The methods that call a reducer must run inside `as_hook`.
 """

@@ -80,8 +80,8 @@ def compacted_for_tag(tag: str, stream: str, cursor: int, stream_floor: int) -> 
     """Return the error for a tag that needs a compacted event of a stream."""
     stream = log_streams.shown_name(stream)
     problem = (
-        f"cannot read tag {tag!r}: stream {stream!r} is compacted through position {stream_floor}; "
-        "if the tag can do without those events, add a prefix of the stream to its past_compacted="
+        f"cannot read tag {tag!r}: stream {stream!r} is compacted through position {stream_floor}. "
+        "If the tag can do without those events, add a prefix of the stream to its past_compacted="
     )
     return CompactedCursorError(cursor, stream_floor, stream, problem)
 

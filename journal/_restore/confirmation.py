@@ -75,11 +75,11 @@ def confirm_restored(
     files = list(logs)
     confirms_without_logs = not restore.confirmed_at and not files
     if pass_logged and confirms_without_logs:  # The effects that the operator means to pass would run again.
-        raise ValueError("cannot pass the logged successes without the old logs; add logs=[...] or --logs FILE")
+        raise ValueError("cannot pass the logged successes without the old logs. Add logs=[...] or --logs FILE.")
     if confirms_without_logs and not without_logs:  # The caller's pattern may have matched no file.
         raise ValueError(
-            "no logs were given, so the effects since the backup could run again; add logs=[...] or --logs FILE, "
-            "or accept that with without_logs=True or --without-logs"
+            "no logs were given, so the effects since the backup could run again. Add logs=[...] or --logs FILE. "
+            "If the logs are lost and you accept that risk, pass without_logs=True or --without-logs."
         )
     are_complete = False
     # Store what the logs show before writing the confirmation. In the other order, a crash between the two

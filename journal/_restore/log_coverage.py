@@ -97,8 +97,8 @@ def check_coverage(
         if not has_info:
             raise ValueError(
                 f"the logs have no info lines for the records of journal {store.journal_id} from before the restore, "
-                "so they cannot show which effects ran; pass all the logs from the backup's last record until the "
-                "restore, with the level info; if they are lost, confirm without logs, and effects may run again"
+                "so they cannot show which effects ran. Pass all the logs from the backup's last record until the "
+                "restore, at level info. If they are lost, you can confirm without logs, but effects may run again."
             )
         between_lines = starmap(_missing_between_lines, database.execute(_MISSING, [_JUMP_MIN]))
         for first, last, problem in chain(between_lines, _missing_at_backup(lost, end)):
@@ -112,9 +112,9 @@ def check_coverage(
             warn(text, first=first, last=last)
     if max_missing is not None and missing > max_missing:
         raise ValueError(
-            f"the restore is not confirmed: {problem} (records without a line: at least {missing} in all); "
-            "add the rotated files and those of every process; a kill or a failover can also lose lines, so if there "
-            f"are no more files, pass --max-missing {missing} or max_missing={missing}, and effects may run again"
+            f"the restore is not confirmed: {problem} (records without a line: at least {missing} in all). "
+            "Add the rotated files and those of every process. A kill or a failover can also lose lines. If there "
+            f"are no more files, pass --max-missing {missing} or max_missing={missing}, but effects may run again."
         )
 
 

@@ -129,7 +129,7 @@ class LostActions:
             return logged.action in _PROTECTED
         if stored:
             return not _ends_with("retry", stored)
-        # A consumer passes a refused event without storing an action.
+        # A consumer passes a permanent failure without storing an action.
         position = logged.line.position
         if row is None or position in self._lost:
             return False
@@ -173,7 +173,7 @@ class LostActions:
         if logged.action == "dismiss":
             return later.action != "skip"  # A resend of all skipped events would include this one.
         if logged.action == "retry" and later.action == "skip":
-            return not is_resolution(later)  # The answer was repeated without its resend.
+            return not is_resolution(later)  # The resolution was repeated without its resend.
         if logged.action == "move" and later.position is not None:
             # Repeated events have new positions, so a lost target can only be compared with the end of the backup.
             survivor = self._lost.survivor_before(logged.line.position)
@@ -190,7 +190,7 @@ def check_actions(store: Store, lines: Iterable[Line]) -> Iterator[Line]:
     lost = [each for each in actions.find() if each.action in _PROTECTED and not each.is_paused_since]
     timers = list(actions.find_cancelled_timers())
     if lost or timers:
-        raise ValueError(_refusal(lost, timers))
+        raise ValueError(_describe_losses(lost, timers))
 
 
 def _subject_of(action: str, stream: object, op_id: object) -> _Subject | None:
@@ -233,7 +233,7 @@ def _looks_like(stored: ActionRow, logged: _Logged) -> bool:
     return stored.action == logged.action and has_same_position and has_same_origin
 
 
-def _refusal(lost: list[LostAction], timers: list[tuple[str, str]]) -> str:
+def _describe_losses(lost: list[LostAction], timers: list[tuple[str, str]]) -> str:
     names = [_describe(each) for each in lost]
     names += [f"the cancellation of timer {op_id!r} in stream {stream!r}" for stream, op_id in timers]
     named = ", ".join(names[:_NAMED_MAX])

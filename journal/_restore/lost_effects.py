@@ -30,7 +30,7 @@ _USED_CONTENTS: Final = """
         )
     ORDER BY digest
 """
-"""No effect has used a content that was stored after the last intent, such as a wrong repeat that was then refused.
+"""No effect has used a content that was stored after the last intent, such as a wrong repeat that was then rejected.
 
 A request no longer counts either once an operator has cleared its effect, which may then run with another.
 """
@@ -165,7 +165,7 @@ def _summarize(history: list[_LostLine]) -> LoggedEffectRow | None:
         return None
     first = next(line for line in history if logged_outcome([line.report]))
     last = history[-1]
-    # A line that only calls the effect uncertain does not undo a refusal.
+    # A line that only calls the effect uncertain does not undo a permanent failure.
     last_news = next(line for line in reversed(history) if line.report != "other")
     # These doubts refer to an attempt before an earlier restore, whose lines may be missing.
     earlier_doubts = ("result-lost", "success-denied", "attempt-lost", "acknowledged-lost")

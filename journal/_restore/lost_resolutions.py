@@ -55,7 +55,7 @@ def _is_superseded_in_logs(resolution: EffectLine, later: list[Report]) -> bool:
         return True
     if resolution.report == "accepted":
         return False
-    # Attempts that did nothing leave the answer true, and the effect may need it in order to be sent at all.
+    # Attempts that did nothing leave the resolution true, and the effect may need it in order to be sent at all.
     endings = ("accepted", "declined", "result-lost", "success-denied", "acknowledged-lost")
     return has_open_attempt(later) or any(report in endings for report in later)
 

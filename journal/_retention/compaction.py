@@ -147,8 +147,8 @@ class _Compaction(msgspec.Struct, frozen=True):
             if row is not None and row.cursor < min(last, row.last_read):
                 # With `past_cursors`, the consumer would run on, but could not read these events at its next start.
                 reason = (
-                    f"consumer {saved.name!r} has events that wait before position {last}; let them run, "
-                    f"give them up as `journal status` shows, or compact through {saved.cursor} at most"
+                    f"consumer {saved.name!r} has events that wait before position {last}. Let them run, "
+                    f"dismiss them as `journal status` shows, or compact through {saved.cursor} at most"
                 )
                 raise InvalidCompactionError(self.stream, reason, saved.name)
             if saved.name in self.past_cursors:

@@ -67,18 +67,18 @@ def check_passed(reader: Reader, cursors: Iterable[SavedCursor], stream: str, po
 def describe_unread(saved: SavedCursor, position: int) -> str:
     """Return the reason why a cursor keeps the event at `position` from being removed."""
     return (
-        f"saved cursor {saved.name!r} has not reached position {position}; "
-        "let its reader catch up, or give up this stream's waiting events with `journal skip --stream --dismiss`; "
-        "if the cursor is unused, delete it, which skips the effects of all its unread events; "
-        "if it is a failing read model, deploy a fix for the error that `journal status` shows"
+        f"saved cursor {saved.name!r} has not reached position {position}. Let its reader catch up. "
+        "If it is a failing read model, deploy a fix for the error that `journal status` shows. "
+        "If the cursor is unused, delete it, which skips the effects of all its unread events. "
+        "If you don't need this stream's waiting events, dismiss them with `journal skip --stream --dismiss`"
     )
 
 
 def describe_skip(saved: SavedCursor, position: int) -> str:
     """Return the reason why a consumer keeps the skipped event at `position` from being removed."""
     return (
-        f"consumer {saved.name!r} has yet to retry the skipped event at position {position}; "
-        "retry or dismiss it as `journal status` shows"
+        f"consumer {saved.name!r} has yet to retry the skipped event at position {position}. "
+        "Retry or dismiss it as `journal status` shows"
     )
 
 

@@ -235,8 +235,8 @@ class _Plan:
         for saved in cursors:
             if position in self._queued_retries(saved.name):
                 reason = (
-                    f"consumer {saved.name!r} has a resend or retry of the event at position {position} in its queue; "
-                    "let it run, or give it up with `journal skip --dismiss`"
+                    f"consumer {saved.name!r} has a resend or retry of the event at position {position} in its queue. "
+                    "Let it run, or dismiss it with `journal skip --dismiss`"
                 )
                 raise InvalidCompactionError(stream, reason, saved.name)
 

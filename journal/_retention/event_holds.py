@@ -129,7 +129,8 @@ class Holds:
                 return False
         if read_needs(reader, self._hooks) != self.tags:
             return False
-        # Refusals are left out, because each batch would read them all. Resending a consumer's adds an action.
+        # Leave out permanent failures, because each batch would have to read them all. If an operator
+        # resends one of a consumer's, that adds an action, which the commit notices.
         unsettled = chain(store.scan_all(reader, store.OPEN), store.scan_all(reader, store.UNRESOLVED))
         changed = (row for row in unsettled if row.position > self._head)
         return not any(0 < row.record.event_position <= through for row in store.checked(changed))
@@ -144,7 +145,7 @@ class Holds:
             if not cursors:
                 yield Reason("no saved cursor has read them; recover with a name, or compact the stream")
             if has_state:
-                yield Reason("a reducer needs them; resend any refusals, and compact the stream with that reducer")
+                yield Reason("a reducer needs them; resend any permanent failures, then compact with that reducer")
             for saved in cursors:
                 if saved.cursor < event.position:
                     yield Reason(_UNREAD, repr(saved.name))
@@ -186,7 +187,7 @@ class Holds:
             if ledger.is_failed_compensation(entry):
                 return dependents.FAILED_COMPENSATION if is_wanted else None
             is_dismissed = self.options.past_refusals and entry.at <= self.cutoff
-            advice = "was refused; resend or dismiss it, or pass past_refusals=True to give it up after the period"
+            advice = "failed permanently; resend or dismiss it, or pass past_refusals=True to let it expire"
             return advice if is_wanted and not is_dismissed else None
         if ledger.may_have_happened(entry):
             return "is open; recover or resolve it"

@@ -52,8 +52,8 @@ def _check_declaration(declared: DeclaredTag, reader: Reader) -> list[Finding]:
         )
     if stream := find_compacted(reader, 0, tag.past_compacted):
         problems.append(
-            f"tag {tag.name!r} may need the compacted events of stream {stream!r}; "
-            "if it can do without them, add a prefix of the stream to its past_compacted="
+            f"tag {tag.name!r} may need the compacted events of stream {stream!r}. "
+            "If it can do without them, add a prefix of the stream to its past_compacted="
         )
     return [Finding("tags", None, problem) for problem in problems]
 

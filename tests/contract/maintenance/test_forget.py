@@ -293,9 +293,9 @@ def test_refusal_keeps_its_event_until_it_is_given_up(j: Journal, clock: Clock, 
     event = add(j)
     clock.advance(LONGER)
     send(j, DeclinedError(), key=key)
-    assert "was refused" in why_kept(j, past_refusals=True)
+    assert "failed permanently" in why_kept(j, past_refusals=True)
     clock.advance(LONGER)
-    assert "was refused" in why_kept(j)
+    assert "failed permanently" in why_kept(j)
 
     if is_dismissed:
         Admin(j).dismiss_event("mailer", event.position, **BY)

@@ -270,9 +270,9 @@ def as_csv(lines: list[str]) -> str:
 @pytest.mark.parametrize("shape", LOGGERS)
 def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path, shape: str) -> None:
     lines = lose_mail(tmp_path, shape)
-    joined = r"line 1 of .*export has several log events; pass the original"
+    joined = r"line 1 of .*export has several log events\. Pass the original"
     unreadable = r"cannot read line \d of .*export.*repair"
-    changed = r"key in line 3 of .*export does not match.*pass the original"
+    changed = r"key in line 3 of .*export does not match.*Pass the original"
     _, without_position, intended, accepted = lines
     pairs = [(without_position, intended), (without_position, accepted), (intended, accepted)]
     exports = {
