@@ -78,10 +78,10 @@ class Coordinator:
                 except CursorChangedError:
                     self._has_cursor_changed = True
                 except Exception as error:  # noqa: BLE001 - raised once the running events have ended
-                    self._halts.add(0, error)
+                    self._halts.stop_all(error)
                     self._has_failed = True
         except BaseException as interrupt:
-            self._halts.add(-1, interrupt)
+            self._halts.interrupt(interrupt)
             raise
         yield from self._log_counts(has_moved=False)
         self._halts.first()  # This raises unless the consumer is only stopping.

@@ -41,10 +41,10 @@ def note_failure(ctx: Context, halts: Halts, work: ConsumerWork, cause: Stop | B
     elif isinstance(cause, Exception):
         is_own = not isinstance(cause, HaltedError | CursorLostError) and not is_outage(ctx, cause)
     else:
-        halts.add(0, cause)
+        halts.interrupt(cause)
         return
     if not is_own:
-        halts.add(0, cause)
+        halts.stop_all(cause)
     elif work.failure is None:
         work.failure = cause
 

@@ -12,7 +12,7 @@ from journal._consumers.concurrent import coordinator
 from journal._consumers.events.concurrent_source import ConcurrentSource
 from journal._consumers.progress.ownership import OwnedCursor
 from journal.admin import Admin
-from recovery.halts import Halts
+from recovery.halts import Halt, Halts
 from recovery.workers import Workers
 from tests.support.postgres import connect
 from tests.support.races import Races
@@ -92,13 +92,13 @@ def bank(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
 def halts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     """Collect the stops and errors that walks have noticed. A walk shows them only after its events have ended."""
     causes: list[object] = []
-    add = Halts.add
+    add = Halts._add
 
-    def note(halts: Halts, position: int, cause: Any) -> None:
-        add(halts, position, cause)
-        causes.append(cause)
+    def note(halts: Halts, halt: Halt) -> None:
+        add(halts, halt)
+        causes.append(halt.cause)
 
-    monkeypatch.setattr(Halts, "add", note)
+    monkeypatch.setattr(Halts, "_add", note)
     return causes
 
 

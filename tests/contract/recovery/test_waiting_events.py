@@ -277,7 +277,7 @@ def test_stop_neither_fails_nor_passes_the_events_that_it_interrupts(payroll: Pa
     elsewhere = BackgroundCall(lambda: other.effect("ann 1", run=slow))
     slow.wait_until_entered()
     later = payroll.slow_down("bob 1")
-    races.after(Halts, "add", later.open)
+    races.after(Halts, "_add", later.open)
     payroll.add("ann 1", "bob 1")
 
     with payroll.consumer(intents=intents):

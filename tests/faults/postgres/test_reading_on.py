@@ -35,13 +35,13 @@ def payments(tmp_path: Path) -> Payments:
 def halted(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Return an event that is set when a round halts. A consumer logs nothing until its running effects have ended."""
     halted = threading.Event()
-    real_halt = Halts.add
+    real_halt = Halts._add
 
     def halt(*arguments: Any) -> None:
         real_halt(*arguments)
         halted.set()
 
-    monkeypatch.setattr(Halts, "add", halt)
+    monkeypatch.setattr(Halts, "_add", halt)
     return halted
 
 
