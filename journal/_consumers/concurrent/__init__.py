@@ -3,9 +3,7 @@
 `recovery.scheduling` chooses the events, and `recovery.settler` settles them. These modules connect both to the
 journal, and each imports only from those below it:
 
-    coordinator  builds the parts, and lets them act in turn
-    operators    restores the waiting events, and follows what other calls have done to the cursor
-    turns        starts and ends one attempt at an event
+    coordinator  the main loop, which starts and ends each event's turn, and follows an operator's actions
     saver        commits the cursor with the rows of its waiting events
     attempts     counts each event's failures, and chooses its delay
     feed         reads new events, and deferred ones again

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._consumers.concurrent.feed import EventScheduler
+from journal._consumers.events import crashes
 from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.progress import deferred, delays, failures
 from journal._consumers.progress.ownership import OwnedCursor
@@ -90,7 +91,7 @@ class Attempts:
         for position in woken:
             row = yield from Read(partial(self.read, position))
             backoff = yield from self._end_delay(position, row)
-            self._scheduler.set_backoff(position, replace(backoff, failures=0))
+            self._scheduler.set_backoff(position, backoff.expedited())
 
     def wake_all(self) -> Steps[None]:
         """Make every failed event due, including those of an earlier walk."""
@@ -129,6 +130,15 @@ class Attempts:
             reader, self._cursor.name, self._cursor.row, position
         )
         return row or _NO_FAILURE
+
+    def is_suspect(self, work: ConsumerWork, reader: _store.Reader) -> bool:
+        """Return whether an event may be crashing the process. Attempts that left a failure don't count."""
+        saved = self.read(work.committed.position, reader).failure.count
+        with contextlib.suppress(CorruptRecordError):  # The event raises it again, as its own failure.
+            states = filter(None, (ledger.read_effect(reader, key) for key in set(work.unfinished)))
+            own = (state.record for state in states if state.record.consumer == self._cursor.name)
+            return any(crashes.is_suspect(replace(entry, attempts=entry.attempts - saved)) for entry in own)
+        return False
 
     def first_stuck(self) -> int:
         """Return the first event that is stuck, or 0."""

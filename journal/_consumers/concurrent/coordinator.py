@@ -7,32 +7,58 @@ from __future__ import annotations
 
 import math
 from functools import partial
+from itertools import islice
 from typing import NoReturn
 
+import msgspec
+from msgspec.structs import replace
+
+from journal import _store
 from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import EventScheduler, EventSettler, Feed
-from journal._consumers.concurrent.operators import Operators
 from journal._consumers.concurrent.saver import Saver
-from journal._consumers.concurrent.turns import RunningEvent, Turns, note_failure
 from journal._consumers.control import Control
 from journal._consumers.events.concurrent_source import ConcurrentSource
+from journal._consumers.events.effect_calls import ConsumerWork
 from journal._consumers.events.source import log_line
 from journal._consumers.loop import RETRY_DEFAULT
+from journal._consumers.progress import deferred
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.recover import with_cursor
-from journal._consumers.repairs.known_actions import KnownActions
-from journal._core.requests import Block, Context, CursorChangedError, Read, Steps, StoppingError, Watch
+from journal._consumers.repairs import resolutions
+from journal._consumers.repairs.known_actions import RETRY_CRASHES_MAX, KnownActions
+from journal._core.requests import (
+    Block,
+    Context,
+    CursorChangedError,
+    CursorLostError,
+    Read,
+    Steps,
+    StoppingError,
+    Watch,
+    is_outage,
+)
+from journal._format.records import ActionRow, CursorRow
+from journal._format.tables import DEFERRED_EVENTS, RESOLVED_EVENTS
 from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.waiting import stream_key
 from journal.values import Committed
-from recovery import Settled
-from recovery.halts import Halts
+from recovery import Settled, Stop
+from recovery.halts import HaltedError, Halts
 from recovery.retry import Retry
-from recovery.scheduling.scheduler import Scheduler
+from recovery.scheduling.scheduler import UNORDERED, Scheduler, Turn
 from recovery.settler import Settler
 from recovery.source import WalkOptions
 from recovery.workers import Workers
+
+
+class RunningEvent(msgspec.Struct, frozen=True):
+    """An event in its turn. If it was skipped, `resend` is the action that asks for this attempt."""
+
+    turn: Turn[ConsumerWork]
+    work: ConsumerWork
+    resend: ActionRow | None
 
 
 class Coordinator:
@@ -55,16 +81,13 @@ class Coordinator:
         self._workers: Workers[RunningEvent] = Workers(self._halts)
         self._actions = actions = KnownActions(ctx, cursor.name, cursor.stream)
         self._source = source = ConcurrentSource(ctx, hooks, options, cursor.name)
-        on_failure = partial(note_failure, ctx, self._halts)
-        self._settler: EventSettler = Settler(source, with_cursor(options, cursor), self._halts, on_failure)
+        self._settler: EventSettler = Settler(source, with_cursor(options, cursor), self._halts, self._note_failure)
         pause = partial(_pause, ctx, retry)
         scheduler: EventScheduler = Scheduler(cursor.row.last_read, options.concurrency, pause, ctx.random)
         self._scheduler = scheduler
-        attempts = Attempts(ctx, cursor, scheduler, actions, retry)
+        self._attempts = Attempts(ctx, cursor, scheduler, actions, retry)
         self._feed = Feed(ctx, cursor, source, self._settler, scheduler, actions)
-        self._saver = Saver(ctx, cursor, scheduler, attempts, actions)
-        self._turns = Turns(ctx, cursor, scheduler, actions, self._feed, attempts, self._saver)
-        self._operators = Operators(cursor, scheduler, actions, self._feed, attempts, self._saver)
+        self._saver = Saver(ctx, cursor, scheduler, self._attempts, actions)
         self._has_cursor_changed = False
         self._has_failed = False  # Nothing is saved after that, because a part may have been left in any state.
 
@@ -87,37 +110,29 @@ class Coordinator:
         self._halts.first()  # This raises unless the consumer is only stopping.
         raise StoppingError
 
-    def _resume(self) -> Steps[None]:
-        yield from self._cursor.start_deferring()
-        yield from Read(self._actions.read, is_long=True)
-        yield from Read(self._cursor.check)  # One of those actions may have moved the cursor.
-        start = self._scheduler.read_through
-        yield from self._source.seek(start, through=start)
-        yield from self._operators.resume()
-
     def _step(self) -> Steps[None]:
         """Do the first of these things that is due."""
         if self._workers.has_ended():
-            yield from self._end(self._workers.take_ended())
+            yield from self._collect(self._workers.take_ended())
             return
         if self._has_failed:
             yield from self._sleep(Watch(), is_watching=False)
             return
         defer_at = self._scheduler.defer_slow(self._ctx.monotonic())
         if self._has_cursor_changed:
-            yield from self._operators.refresh()
+            yield from self._follow_cursor()
             self._has_cursor_changed = False
         elif self._saver.is_due():
             yield from self._save()
         elif self._is_halted():
-            yield from self._wait(defer_at, is_halted=True)
+            yield from self._wait(defer_at, was_halted=True)
         elif self._actions.is_paused:
             yield from outbox.drain(self._ctx, self._hooks)  # A pause stops effects, but others still need the events.
-            yield from self._wait(defer_at, is_halted=True)
+            yield from self._wait(defer_at, was_halted=True)
         else:
             has_worked = yield from self._read_and_start()
             if not has_worked:
-                yield from self._wait(defer_at, is_halted=False)
+                yield from self._wait(defer_at, was_halted=False)
 
     def _read_and_start(self) -> Steps[bool]:
         """Add one event and start one, so that neither starves the other. Return whether there was anything to do."""
@@ -126,9 +141,42 @@ class Coordinator:
         if turn is None:
             self._feed.raise_read_error()
             return has_read
-        if running := (yield from self._turns.begin(turn)):
+        if running := (yield from self._begin_turn(turn)):
             yield from self._run(running)
         return True
+
+    # One turn of an event
+
+    def _begin_turn(self, turn: Turn[ConsumerWork]) -> Steps[RunningEvent | None]:
+        """Return the event to run. If it cannot run now, or no longer has to, end the turn and return `None`."""
+        position = turn.position
+        resend = yield from self._actions.read_resend(position)
+        if resend is not None and resend.action != "retry":
+            yield from self._attempts.hold(turn, resolutions.held_stop(resend))
+            self._saver.hurry()
+            return None
+
+        work = None
+        if self._actions.is_wanted(position, self._cursor.row.cursor):
+            work = turn.work or (yield from self._feed.read_again(position))
+        if work is None:
+            self._scheduler.settle(turn, has_answer=False)
+            return None
+        if turn.group.key is UNORDERED:
+            key = yield from self._feed.find_key(work)
+            if key is not UNORDERED:  # `ordered_by` no longer raises.
+                self._scheduler.move(turn, key)
+                return None
+        if resend is not None and self._saver.crashes >= RETRY_CRASHES_MAX:
+            yield from self._abandon_resend(turn, work, resend)
+            return None
+        if work.unfinished and not turn.is_alone and (yield from Read(partial(self._attempts.is_suspect, work))):
+            self._scheduler.run_exclusively(turn)
+            return None
+        if resend is not None:
+            yield from self._restore_crashes(turn)
+        work.fence = self._actions.fence
+        return RunningEvent(turn, work, resend)
 
     def _run(self, running: RunningEvent) -> Steps[None]:
         """Call `intents`, and give the effects to a worker if there are any."""
@@ -140,13 +188,134 @@ class Coordinator:
                 work.failure = error
             else:
                 return
-        yield from self._end(running)
+        yield from self._collect(running)
 
-    def _end(self, running: RunningEvent) -> Steps[None]:
+    def _collect(self, running: RunningEvent) -> Steps[None]:
+        """Count the outcomes of an event that is no longer running, and end its turn."""
         yield from self._settler.count(running.work)
         if not self._has_failed:
-            yield from self._turns.end(running)
+            yield from self._end_turn(running)
             self._saver.note_progress()
+
+    def _end_turn(self, running: RunningEvent) -> Steps[None]:
+        """Tell the scheduler how an event has ended. Raise `CursorChangedError` if an action has interrupted it."""
+        turn, work = running.turn, running.work
+        failure = work.failure
+        # An operator acted on the cursor during this turn, and the fence rejected the next intent. The action may
+        # concern another event, so counting a failure would put a healthy event into backoff.
+        if isinstance(failure, CursorChangedError):
+            self._scheduler.repeat(turn)
+            raise failure
+        if failure is not None:
+            yield from self._attempts.fail(turn, work, failure)
+            if turn.is_outdated:
+                yield from self._attempts.wake([turn.position])
+        elif not work.is_settled:  # The walk has halted.
+            self._scheduler.repeat(turn)
+        elif turn.group.key is UNORDERED and not self._scheduler.is_first(turn.position):
+            self._scheduler.mark_unkeyed(turn, self._ctx.monotonic())
+        else:
+            has_answer = any(outcome not in ("reused", "uncertain") for outcome in work.outcomes)
+            self._scheduler.settle(turn, has_answer=has_answer)
+            if running.resend is not None and not turn.is_outdated:
+                self._saver.add_result(turn.position, _result(running.resend, work, self._ctx.now()))
+        if failure is not None or turn.kind == "retry":
+            self._saver.hurry()
+
+    def _abandon_resend(self, turn: Turn[ConsumerWork], work: ConsumerWork, resend: ActionRow) -> Steps[None]:
+        """Mark a resend as failed. Its next turn then finds that it blocks its group."""
+        find = partial(resolutions.find_unfinished, name=self._cursor.name, position=turn.position)
+        key = yield from Read(partial(find, encoded_keys=work.unfinished), is_long=True)
+        self._saver.add_result(turn.position, replace(resend, action="failed", at=self._ctx.now(), key=key))
+        self._scheduler.repeat(turn)
+
+    def _restore_crashes(self, turn: Turn[ConsumerWork]) -> Steps[None]:
+        """Store the count of crashes again before a resend, because even its `intents` may kill the process."""
+        try:
+            yield from self._saver.restore_crashes()
+        except CursorChangedError:
+            self._scheduler.repeat(turn)
+            raise
+
+    def _note_failure(self, work: ConsumerWork, cause: Stop | BaseException) -> None:
+        """Keep a failure on its event, unless it concerns the whole walk. This is the only method that workers call."""
+        if not isinstance(cause, Stop | Exception):
+            self._halts.interrupt(cause)
+        elif _ends_walk(self._ctx, cause):
+            self._halts.stop_all(cause)
+        elif work.failure is None:
+            work.failure = cause
+
+    # Catching up with an earlier walk, an operator or a call of `recover`
+
+    def _resume(self) -> Steps[None]:
+        yield from self._cursor.start_deferring()
+        yield from Read(self._actions.read, is_long=True)
+        # An operator may have moved the cursor after we claimed it, but before we read the actions. The fence only
+        # catches later actions, so without this check we would run effects from the old position.
+        yield from Read(self._cursor.check)
+        start = self._scheduler.read_through
+        yield from self._source.seek(start, through=start)
+        yield from self._load_waiting_events()
+
+    def _load_waiting_events(self) -> Steps[None]:
+        """Give a new scheduler the events that an earlier walk has left waiting, and the queued resends."""
+        cursor = self._cursor
+        if cursor.row.cursor < self._scheduler.read_through:
+            yield from self._feed.check_not_compacted()
+        positions = yield from Read(partial(deferred.read_positions, kind=DEFERRED_EVENTS, name=cursor.name))
+        while page := (yield from Read(lambda _: list(islice(positions, _store.PAGE_RECORDS)), is_long=True)):
+            cursor.check_not_stopping()
+            yield from self._feed.add_again([each for each in page if self._actions.is_wanted(each, cursor.row.cursor)])
+            self._saver.delete_leftovers(each for each in page if not self._scheduler.is_deferred(each))
+            self._scheduler.mark_saved()
+        yield from self._feed.add_retries(self._actions.index.queued | self._actions.index.failed)
+        yield from self._attempts.wake_all()  # The restart may have deployed a fix.
+        yield from self._revisit([])
+
+    def _follow_cursor(self) -> Steps[None]:
+        """Adopt another call's changes while events keep running. Raise `CursorLostError` if the cursor was moved."""
+        cursor, old = self._cursor, self._cursor.row
+        row = yield from Read(cursor.read)
+        cursor.check_no_failover()
+        new = yield from self._actions.read_new()
+        if row is None or _is_moved(old, row, new, self._scheduler.last_added):
+            raise CursorLostError
+        cursor.continue_from(row)
+        if new:  # Any action resets the count of crashes.
+            self._saver.crashes = 0
+
+        # These events were skipped, retried or dismissed, or their resend has ended.
+        positions = [each.position for each in new if each.position]
+        yield from self._feed.add_retries(positions)
+        if any(each.action == "retry" and not each.position for each in new):
+            yield from self._attempts.wake_all()
+        if row.cursor > old.cursor:  # Wake the failed events that it has passed, to unblock their groups.
+            yield from self._attempts.wake(
+                each for each in self._scheduler.failed_after(old.cursor) if each <= row.cursor
+            )
+        yield from self._revisit(positions)
+
+    def _revisit(self, positions: list[int]) -> Steps[None]:
+        """Give some events another turn at once, along with the events whose effects were resolved."""
+        read = partial(deferred.read_positions, kind=RESOLVED_EVENTS, name=self._cursor.name)
+        resolved = yield from Read(lambda store: list(read(store)), is_long=True)
+        self._saver.delete_resolutions(resolved)
+        # `resolve` sees only what we have saved. If an event settled after our last save, `resolve` still expects us to
+        # reach it, and doesn't queue a resend. Add the event again, or its remaining effects would never run.
+        yield from self._feed.add_again(resolved)
+        for position in positions + resolved:
+            self._scheduler.mark_outdated(position)
+            self._saver.drop_result(position)
+        yield from self._attempts.wake(positions + resolved)
+        yield from self._attempts.adopt_retry_after()
+        self._attempts.forget_missing()
+        # `resolve` wakes an event whose stored backoff hasn't ended. Save the end of these backoffs before the retries
+        # start, or an `on_unresolved` that resolves during each attempt would wake its event again without any delay.
+        if self._saver.has_changes():
+            self._saver.hurry()
+
+    # Saving and waiting
 
     def _save(self) -> Steps[None]:
         before = self._cursor.row.cursor
@@ -159,10 +328,10 @@ class Coordinator:
         if has_moved or any(counts.values()):
             yield log_line(Settled(cursor.row.cursor, None, stream=cursor.stream, **counts), cursor.name)
 
-    def _wait(self, defer_at: float, *, is_halted: bool) -> Steps[None]:
+    def _wait(self, defer_at: float, *, was_halted: bool) -> Steps[None]:
         """Save if that is due, and otherwise sleep until there may be something to do. A pause counts as a halt."""
         cursor = self._cursor
-        is_watching = not is_halted and self._feed.is_caught_up()
+        is_watching = not was_halted and self._feed.is_caught_up()
         save_at = self._saver.due_at(is_watching=is_watching)
         if save_at <= self._ctx.monotonic():
             yield from self._save()
@@ -173,10 +342,13 @@ class Coordinator:
             cursor_key=cursor.key,
             cursor=cursor.row,
             drains_from=self._ctx.drains_from,  # The next search drains the outbox.
-            deadline=min(save_at, defer_at) if is_halted else min(save_at, defer_at, self._scheduler.next_due()),
+            deadline=min(save_at, defer_at) if was_halted else min(save_at, defer_at, self._scheduler.next_due()),
         )
         self._control.watch = watch
-        if self._is_halted() and not is_halted:  # That stop has woken the previous watch.
+        # Avoid a lost wakeup. `Control.stop` sets its flag and then wakes `control.watch`. If another thread called it
+        # just before the assignment above, it woke the old watch, and we would sleep through the shutdown. Now that the
+        # new watch is in place, check the flag again.
+        if self._is_halted() and not was_halted:
             return
         yield from self._sleep(watch, is_watching=is_watching)
         if is_watching and not self._workers.has_ended():
@@ -196,6 +368,30 @@ class Coordinator:
 
     def _has_more_to_save(self) -> bool:
         return not self._has_failed and self._saver.has_changes()
+
+
+def _ends_walk(ctx: Context, cause: Stop | Exception) -> bool:
+    """Return whether a failure concerns the whole consumer, rather than the event that ran into it."""
+    if isinstance(cause, Stop):
+        return cause.reason == "timeout"
+    return isinstance(cause, HaltedError | CursorLostError) or is_outage(ctx, cause)
+
+
+def _result(resend: ActionRow, work: ConsumerWork, now: int) -> ActionRow:
+    """Return the action that records how a resend has settled."""
+    if "failed_permanently" not in work.outcomes:
+        return replace(resend, action="ran", at=now, key=None)
+    failed = work.effects[len(work.outcomes) - 1]
+    return replace(resend, action="failed", at=now, key=failed.encoded_key)
+
+
+def _is_moved(old: CursorRow, new: CursorRow, actions: list[ActionRow], last_read: int) -> bool:
+    """Return whether a walk that has read up to a position cannot go on from a cursor's new row."""
+    if any(each.action in ("move", "delete") for each in actions):
+        return True
+    if (new.owner, new.stream, new.kind, new.read_through) != (old.owner, old.stream, old.kind, old.read_through):
+        return True
+    return not old.cursor <= new.cursor <= max(last_read, old.cursor)
 
 
 def _pause(ctx: Context, retry: Retry, count: int) -> float:

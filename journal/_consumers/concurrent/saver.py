@@ -73,6 +73,11 @@ class Saver:
         """Delete some rows of `DEFERRED_EVENTS` with the next saves, unless their events are deferred by then."""
         self._leftovers += positions
 
+    def restore_crashes(self) -> Steps[None]:
+        """Write `crashes` back to the cursor's row, if progress has cleared it there."""
+        if self._cursor.row.crashes < self.crashes:
+            yield from self._cursor.replace_row(replace(self._cursor.row, crashes=self.crashes))
+
     def note_progress(self) -> None:
         """Update the position that `close` saves if it gives up waiting for the running events."""
         self._cursor.position = self._scheduler.settled_through(self._cursor.row.cursor)

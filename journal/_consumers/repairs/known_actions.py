@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from journal import _store
 from journal._consumers.repairs import cursor_actions, resolutions
-from journal._core.requests import Context
+from journal._core.requests import Context, Read, Steps
 from journal._format.records import ActionRow
 
 RETRY_CRASHES_MAX: Final = 3
@@ -43,6 +44,15 @@ class KnownActions:
         self.index = index
         self.fence = cursor_actions.action_key(self._name, index.count)
 
+    def read_new(self) -> Steps[list[ActionRow]]:
+        """Call `read`, and return the actions that it has added."""
+        first = self.index.count
+        yield from Read(self.read, is_long=True)
+        actions = yield from Read(partial(cursor_actions.read_actions, name=self._name, first=first), is_long=True)
+        # An operator may act again between the two reads. The index lacks that action, so the caller would apply it to
+        # an outdated list of skipped events. Leave it out: it has changed the cursor's row, which causes another call.
+        return actions[: max(self.index.count - first, 0)]
+
     @property
     def is_paused(self) -> bool:
         """Whether an operator has paused the cursor."""
@@ -62,6 +72,13 @@ class KnownActions:
         if position in self.index.passed:
             return position in self.index.queued
         return position > cursor
+
+    def read_resend(self, position: int) -> Steps[ActionRow | None]:
+        """Return the last action on an event, if its retry is queued or blocks others."""
+        if position not in self.index.passed:
+            return None
+        retries = yield from Read(lambda store: dict(self.read_retries([position], store)), is_long=True)
+        return retries.get(position)
 
     def read_retries(self, positions: Iterable[int], reader: _store.Reader) -> Iterator[tuple[int, ActionRow]]:
         """Yield those of some events whose retry is queued, or has failed and holds up others, with the last action."""
