@@ -2,7 +2,6 @@
 
 import contextlib
 import shutil
-from collections.abc import Callable, Iterator
 
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql, wait_for_row
@@ -72,17 +71,3 @@ class ReplicatedServer:
         with contextlib.suppress(FileNotFoundError):  # It never started.
             self.log += (cluster.directory / "server.log").read_bytes()
         shutil.rmtree(cluster.directory)
-
-
-@contextlib.contextmanager
-def replicated_server() -> Iterator[tuple[str, Callable[[], None]]]:
-    """Provide the URL of a `ReplicatedServer`, and a function that fails over once without losing a commit."""
-    with contextlib.closing(ReplicatedServer(is_lossless=True)) as server:
-        server.start()
-        _, url = server.connect()
-
-        def fail_over() -> None:
-            server.promote_standby()
-            server.detach_standby()
-
-        yield url, fail_over

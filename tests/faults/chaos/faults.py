@@ -2,25 +2,23 @@
 
 import contextlib
 import math
-import os
 import random
 import signal
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-import journal
-from tests.faults.chaos.shop.service import work
-from tests.faults.chaos.shop.site import SILENCE, Site
+from tests.faults.chaos.site import Site
 from tests.support.network import Proxy
-from tests.support.postgres import sql
-from tests.support.processes import KILLED, Processes
+from tests.support.processes import KILLED, Process, Processes
 from tests.support.replication import ReplicatedServer
 
-DURATION_SECONDS_MAX: Final = 2.5 * SILENCE
+DURATION_SECONDS_MAX: Final = 5
+"""The longest outage or freeze. It is well above the shop's timeouts, so that many faults outlast them."""
 LOSSY: Final = "asynchronous failover"
 LOST_JOURNAL: Final = "lost journal"
 
@@ -49,9 +47,8 @@ class Faults(list[Fault]):
     def lost_history(self, start: float, end: float) -> bool:
         return any(fault.kind == LOSSY for fault in self.between(start, end))
 
-    def release(self) -> int:
-        """Return the release for a new worker. Deployments grow rarer, so that a run of any length has several."""
-        return sum(fault.kind in ("SIGKILL", "SIGTERM") for fault in self).bit_length()
+    def kinds(self) -> Counter[str]:
+        return Counter(fault.kind for fault in self)
 
 
 class Server(ReplicatedServer):
@@ -62,11 +59,6 @@ class Server(ReplicatedServer):
         self._faults = faults
         self._rng = rng
 
-    def start(self) -> None:
-        super().start()
-        journal.open(self.primary.url + self._query).close()
-        sql(self.primary.url, f"UPDATE header SET silent_after = '{SILENCE} seconds'")
-
     def crash(self) -> None:
         with self._faults.during("server crash"):
             self.primary.stop()
@@ -74,30 +66,104 @@ class Server(ReplicatedServer):
             self.primary.start()
             self.wait_for_standby()
 
-    def fail_over(self) -> None:
+    def fail_over(self, *, is_last: bool = False) -> None:
+        """Promote the standby. The last failover saves the time that it takes to build another one."""
         with self._faults.during("synchronous failover"):
             self.promote_standby()
-            self.add_standby()
+            if is_last:
+                self.detach_standby()
+            else:
+                self.add_standby()
 
 
 class Worker:
-    """A worker process that is replaced whenever it has ended. Each fault returns when it is over."""
+    """One of a service's processes, across its restarts."""
 
     def __init__(
-        self, processes: Processes, site: Site, proxy: Proxy | None, faults: Faults, rng: random.Random, bug: str | None
+        self,
+        processes: Processes,
+        launch: Callable[[], Process[None]],
+        site: Site,
+        proxy: Proxy | None,
+        faults: Faults,
+        rng: random.Random,
     ) -> None:
         self._processes = processes
+        self._launch = launch
         self._site = site
         self._proxy = proxy
         self._faults = faults
         self._rng = rng
-        self._bug = bug
-        self._host = ""
+        self._suspension: Fault | None = None
         self.lock = threading.Lock()  # held during each of `faults`
-        self._start()
+        self.start()
+
+    def start(self) -> None:
+        self.process = self._launch()
+        self._has_ended = False
+
+    def is_running(self) -> bool:
+        """Return whether the process is alive. Raise if it has failed, or has exited without cause."""
+        if not self._has_ended and self.process.poll() is not None:
+            self._explain_exit()
+            self._release()
+        return not self._has_ended
+
+    def _explain_exit(self) -> None:
+        pid = self.process.pid
+        was_killed = self.process.exit_code == KILLED
+        if not was_killed:
+            self.process.value()  # Raises the worker's exception, if it had one.
+        cause = signal.SIGKILL if was_killed else signal.SIGTERM
+        if self._site.crash_points.was_sent(pid, cause):
+            self._faults.append(Fault(cause.name, pid, time.time(), time.time()))
+        else:
+            assert not was_killed, f"something else has killed worker {pid}"
+            assert self._site.is_announced("campaign ended"), f"worker {pid} exited early"
+
+    def _release(self) -> None:
+        self._end_suspension()
+        self._processes.release(self.process)
+        self._has_ended = True
+
+    def kill(self) -> None:
+        """Kill the process, unless it has just died at a crash point."""
+        if self.is_running():
+            with self._faults.during("SIGKILL", self.process.pid):
+                assert self.process.kill() == KILLED, self.process.value()
+            self._release()
+
+    def terminate(self) -> None:
+        """Send SIGTERM, and wait for a clean exit."""
+        assert self.is_running()
+        self.process.send_signal(signal.SIGTERM)
+        self.process.value()
+        self._release()
+
+    @property
+    def is_suspended(self) -> bool:
+        return self._suspension is not None
+
+    def suspend(self) -> None:
+        assert self.is_running()
+        self._suspension = Fault("SIGSTOP", self.process.pid, time.time())
+        self._faults.append(self._suspension)
+        self.process.stop()
+
+    def resume(self) -> None:
+        if self.is_suspended:
+            self.process.resume()
+            self._end_suspension()
+
+    def _end_suspension(self) -> None:
+        if self._suspension is not None:
+            self._suspension.ended_at = time.time()
+            self._suspension = None
+
+    # Each of the following faults returns when it is over.
 
     def faults(self) -> list[Callable[[], None]]:
-        faults = [self.kill, self.terminate, self.suspend]
+        faults = [self.kill_and_restart, self.terminate_and_restart, self.freeze]
         if self._proxy is not None:
             faults += [self.hold_packets, self.refuse_connections]
         return [partial(self._inject, fault) for fault in faults]
@@ -106,63 +172,29 @@ class Worker:
         with self.lock:
             fault()
 
-    def _start(self) -> None:
-        # On the same host, the new process can see that the old one is dead. Other hosts only notice its silence.
-        if not self._host or self._rng.random() < 0.5:
-            self._host = f"host-{self._rng.getrandbits(32):x}"
-        self._process = self._processes.start(work, self._site, self._host, self._faults.release(), self._bug)
-        self._process.receive()
+    def kill_and_restart(self) -> None:
+        self.kill()
+        self.start()
 
-    def replace(self) -> None:
-        self._processes.release(self._process)
-        time.sleep(self._rng.uniform(0, 0.5))
-        self._start()
+    def terminate_and_restart(self) -> None:
+        with self._faults.during("SIGTERM", self.process.pid):
+            self.terminate()
+        self.start()
 
-    def _pause(self) -> None:
-        time.sleep(self._rng.uniform(0, DURATION_SECONDS_MAX))
-
-    def check(self) -> None:
-        """Raise if the process has exited by itself."""
-        if self._process.exits_within(0):
-            self._process.value()
-            raise AssertionError(f"worker {self._process.pid} exited early")
-
-    def close(self) -> None:
-        self._process.kill()
-
-    def shut_down(self) -> None:
-        self.check()
-        os.kill(self._process.pid, signal.SIGTERM)
-        self._process.value()
-
-    def kill(self) -> None:
-        self.crash()
-        self.replace()
-
-    def crash(self) -> None:
-        """Kill the process without replacing it."""
-        self.check()
-        with self._faults.during("SIGKILL", self._process.pid):
-            assert self._process.kill() == KILLED
-
-    def terminate(self) -> None:
-        with self._faults.during("SIGTERM", self._process.pid):
-            self.shut_down()
-        self.replace()
-
-    def suspend(self) -> None:
-        self.check()
-        with self._faults.during("SIGSTOP", self._process.pid):
-            self._process.stop()
-            self._pause()
-            self._process.resume()
+    def freeze(self) -> None:
+        self.suspend()
+        self._pause()
+        self.resume()
 
     def hold_packets(self) -> None:
         assert self._proxy is not None
-        with self._faults.during("partition that holds packets", self._process.pid), self._proxy.holding():
+        with self._faults.during("partition that holds packets", self.process.pid), self._proxy.holding():
             self._pause()
 
     def refuse_connections(self) -> None:
         assert self._proxy is not None
-        with self._faults.during("partition that cuts connections", self._process.pid), self._proxy.refusing():
+        with self._faults.during("partition that cuts connections", self.process.pid), self._proxy.refusing():
             self._pause()
+
+    def _pause(self) -> None:
+        time.sleep(self._rng.uniform(0, DURATION_SECONDS_MAX))

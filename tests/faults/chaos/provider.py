@@ -1,35 +1,33 @@
-"""The provider of all effects: a TCP server that keeps its own record, and that is slow and fails at random."""
+"""The provider of the effects: a server in the supervisor's process, which keeps its own record of the requests.
 
-import itertools
-import random
+Requests are datagrams on a Unix socket, which arrive whole and in order. With a connection for each request, a lookup
+could overtake the last request of a killed worker on a busy machine, and the journal would be blamed for the duplicate.
+"""
+
+import contextlib
+import hashlib
+import os
 import socket
-import socketserver
 import threading
 import time
+import uuid
 from collections import defaultdict
-from collections.abc import Iterator
+from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
 
-Outcome = Literal["answered", "reply lost", "request lost", "refused", "throttled", "too late", "declined"]
+from journal import NotPerformed
 
-WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request lost": 3, "refused": 7, "throttled": 1}
-UNRELIABLE: Final[dict[Outcome, int]] = {"answered": 50, "reply lost": 25, "request lost": 25}
-LATENCY_SECONDS_MAX: Final = 0.2
-"""The longest delay in each direction. A request can thus arrive after its sender has died."""
-CONSUMER_SECONDS: Final = 0.5
-"""Delays the answers to a concurrent consumer, so that it has time to read on."""
-CONCURRENT_CONSUMER: Final = "concurrent consumer"
-"""The end of the text of such a consumer's requests."""
-DEBIT: Final = "debit"
-"""The action whose every repetition is declined, before the provider looks at the idempotency key."""
-FIRST_DEBITS: Final[tuple[Outcome, ...]] = ("reply lost", "request lost", "answered")
-"""The outcomes of the first requests for debits, in turn."""
+Outcome = Literal["answered", "reply lost", "request lost", "rejected", "throttled", "too late", "declined"]
+
+DATAGRAM_BYTES_MAX: Final = 1 << 16
+TIMEOUT_SECONDS: Final = 120
+"""The longest wait for a reply. It only ends a worker's call if the supervisor has gone."""
 
 
 class DeclinedError(Exception):
-    """A permanent refusal."""
+    """A permanent failure."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -40,7 +38,7 @@ class Request(msgspec.Struct, frozen=True):
         key: Says what the effect is for. The checks count by this, so they do not rely on `reference`.
         reference: The idempotency key, by which the provider deduplicates and looks up.
         started_at: The recorded time of the attempt's intent.
-        expires_at: After this time the request is refused, which is the promise behind `run_timeout` and `grace`.
+        expires_at: After this time the request is rejected, which is the promise behind `run_timeout` and `grace`.
         number: That of the attempt, from 1.
     """
 
@@ -70,80 +68,132 @@ class Entry(msgspec.Struct, frozen=True):
     answered_at: float
 
 
-def ask(port: int, request: Request) -> Reply:
-    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as replies:
-        connection.sendall(msgspec.json.encode(request) + b"\n")
-        return msgspec.json.decode(replies.readline(), type=Reply)
+def _address_of(directory: Path) -> bytes:
+    """Return an abstract socket address for a campaign, because a path in its directory could be too long."""
+    return b"\0" + hashlib.sha256(bytes(directory)).digest()
 
 
-class Provider(socketserver.ThreadingTCPServer):
-    request_queue_size = 128
+class ProviderClient:
+    """A worker's way to the provider. Only `ask` is prepared for a provider that fails."""
 
-    def __init__(self, rng: random.Random, weights: dict[Outcome, int]) -> None:
-        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.port = self.server_address[1]
+    def __init__(self, directory: Path) -> None:
+        self._address = _address_of(directory)
+
+    def ask(self, request: Request) -> Reply:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
+            connection.bind(b"\0" + uuid.uuid4().bytes)
+            connection.sendto(msgspec.json.encode(request), self._address)
+            connection.settimeout(TIMEOUT_SECONDS)
+            return msgspec.json.decode(connection.recv(DATAGRAM_BYTES_MAX), type=Reply)
+
+    def deliver(self, key: str) -> str:
+        """Send a request that the provider won't deduplicate, and return its receipt."""
+        reply = self.ask(Request("deliver", key, os.getpid(), key))
+        assert reply.receipt is not None
+        return reply.receipt
+
+    def find(self, key: str) -> str | None:
+        """Return the receipt of a delivery, or `None`."""
+        return self.ask(Request("lookup", key, os.getpid(), key)).receipt
+
+    def look_up(self, key: str) -> str:
+        """Return the receipt of a delivery, or raise `NotPerformed`."""
+        receipt = self.find(key)
+        if receipt is None:
+            raise NotPerformed("not found")
+        return receipt
+
+
+class Conditions:
+    """The provider's latency and failures. Unless a workload overrides them, it has neither."""
+
+    def latency_seconds(self, _request: Request, /) -> tuple[float, float]:
+        """Return the delays of the request and of its reply."""
+        return 0, 0
+
+    def outcome(self, _request: Request, /) -> Outcome:
+        return "answered"
+
+
+class Provider:
+    def __init__(self, directory: Path) -> None:
+        self.conditions = Conditions()
         self.entries: list[Entry] = []
         self.blocked: set[str] = set()  # the keys to decline
         self.outages: dict[str, Outcome] = {}  # the outcome of each request and lookup, by the first part of its key
         self.answered_lookups: dict[str, list[float]] = defaultdict(list)  # their times, by key
         self._keys: dict[str, str] = {}  # by reference
-        self._rng = rng
-        self._weights = weights
         self._receipts: dict[str, str] = {}
-        self._debits: set[str] = set()
-        self._first_debits: dict[str, Iterator[Outcome]] = defaultdict(lambda: itertools.cycle(FIRST_DEBITS))
         self._lock = threading.Lock()
-        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._socket.bind(_address_of(directory))
+        self._thread = threading.Thread(target=self._serve, daemon=True)
+        self._thread.start()
 
     def close(self) -> None:
-        self.shutdown()
-        self.server_close()
+        self._socket.sendto(b"", self._socket.getsockname())
+        self._thread.join()
+        self._socket.close()
 
     def attempts(self, key: str) -> list[Entry]:
         with self._lock:
             return [entry for entry in self.entries if entry.request.key == key]
 
-    def finish_request(self, request: object, client_address: object) -> None:
-        assert isinstance(request, socket.socket)
-        try:
-            with request.makefile("rb") as lines:
-                if line := lines.readline():
-                    request.sendall(msgspec.json.encode(self._answer(msgspec.json.decode(line, type=Request))) + b"\n")
-        except ConnectionError:
-            pass  # The sender was killed.
-
-    def _answer(self, request: Request) -> Reply:
-        arrived_at = time.time()
-        time.sleep(self._rng.uniform(0, LATENCY_SECONDS_MAX))
+    def delivered(self) -> list[str]:
+        """Return the key of each request that was carried out, in order and with any duplicates."""
         with self._lock:
-            (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
+            return [entry.request.key for entry in self.entries if entry.receipt]
+
+    def _serve(self) -> None:
+        """Answer requests until an empty datagram arrives. Only a request with latency can be overtaken."""
+        delayed: list[threading.Thread] = []
+        while True:
+            datagram, sender = self._socket.recvfrom(DATAGRAM_BYTES_MAX)
+            if not datagram:
+                break
+            request = msgspec.json.decode(datagram, type=Request)
+            latency = self.conditions.latency_seconds(request)
+            if any(latency):
+                thread = threading.Thread(target=self._answer_slowly, args=(request, sender, *latency), daemon=True)
+                thread.start()
+                delayed.append(thread)
+            else:
+                now = time.time()
+                self._send(self._handle(request, arrived_at=now, answered_at=now), sender)
+        for thread in delayed:
+            thread.join()
+
+    def _answer_slowly(self, request: Request, sender: bytes, request_seconds: float, reply_seconds: float) -> None:
+        arrived_at = time.time()
+        time.sleep(request_seconds)
+        answered_at = time.time() + reply_seconds
+        reply = self._handle(request, arrived_at=arrived_at, answered_at=answered_at)
+        time.sleep(max(answered_at - time.time(), 0))
+        self._send(reply, sender)
+
+    def _send(self, reply: Reply, sender: bytes) -> None:
+        with contextlib.suppress(ConnectionError):  # The sender was killed.
+            self._socket.sendto(msgspec.json.encode(reply), sender)
+
+    def _handle(self, request: Request, *, arrived_at: float, answered_at: float) -> Reply:
+        with self._lock:
             key = self._keys[request.reference] = request.key or self._keys.get(request.reference, "")
-            if time.time() >= request.expires_at:
-                outcome = "too late"
-            elif outage := self.outages.get(key.partition("/")[0]):
-                outcome = outage
-            elif request.key in self.blocked:
-                outcome = "declined"
-            elif request.action == DEBIT:
-                outcome = self._decide_debit(request.key)
-            answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
-            if request.text.endswith(CONCURRENT_CONSUMER):
-                answered_at += CONSUMER_SECONDS
+            outcome = self._decide(request, key)
             if request.action != "lookup":
                 receipt = self._carry_out(request) if outcome in ("answered", "reply lost") else None
                 self.entries.append(Entry(request, outcome, receipt, arrived_at, answered_at))
             elif outcome == "answered":
                 self.answered_lookups[key].append(arrived_at)
-            reply = Reply(outcome, self._receipts.get(request.reference))
-        time.sleep(max(answered_at - time.time(), 0))
-        return reply
+            return Reply(outcome, self._receipts.get(request.reference))
 
-    def _decide_debit(self, key: str) -> Outcome:
-        if key in self._debits:
+    def _decide(self, request: Request, key: str) -> Outcome:
+        if time.time() >= request.expires_at:
+            return "too late"
+        if outage := self.outages.get(key.partition("/")[0]):
+            return outage
+        if request.key in self.blocked:
             return "declined"
-        self._debits.add(key)
-        sender = key.partition("-")[0]  # The shop and the ledger each get every outcome.
-        return next(self._first_debits[sender])
+        return self.conditions.outcome(request)
 
     def _carry_out(self, request: Request) -> str | None:
         if request.is_idempotent and request.reference in self._receipts:

@@ -1,10 +1,7 @@
 """Crashes during `vacuum`, `reindex`, `backup` and `restore`."""
 
-import itertools
-import os
 import pathlib
 import resource
-import threading
 
 import pytest
 
@@ -12,16 +9,14 @@ import journal
 from journal._backends.lmdb import paths
 from tests.faults.crash.scenarios import AFTER, BEFORE, Setup, first_key
 from tests.faults.crash.support.injection import NEVER, CrashInjector
-from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace
+from tests.faults.crash.support.service import JOURNAL_FILES, STREAM, Delivery, Service, Workspace
 from tests.faults.crash.support.state import State, check_all, read_state, recover
 from tests.faults.crash.support.sweep import Act, crash_at_each_point, run_with_injector
-from tests.support.processes import KILLED, Processes, send_to_parent
-from tests.support.provider import KINDS
+from tests.support.processes import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 BACKUP, RESTORED = "backup", "restored"
-JOURNAL_FILES = {paths.DATA_FILE, paths.LMDB_LOCK_FILE, paths.OWNERS_FILE, paths.WRITER_LOCK_FILE}
 SETUPS = [Setup("deduplicating", BEFORE), Setup("queryable", AFTER), Setup("authoritative"), Setup("queryable")]
 
 
@@ -224,35 +219,3 @@ def fill_disk(workspace: Workspace) -> list[str]:
 def test_maintenance_without_space_raises_full_error(processes: Processes, workspace: Workspace) -> None:
     """No temporary files remain, and the calls succeed once there is space."""
     assert processes.run(fill_disk, workspace) == ["JournalFullError"] * 3
-
-
-def work_and_replace(workspace: Workspace) -> None:
-    """Append and run effects in three threads while replacing the data file in a loop."""
-
-    def work(number: int) -> None:
-        service = Service(workspace, check_intent=False)
-        for count in itertools.count():
-            service.settle(j, service.append(j, KINDS[count % len(KINDS)], f"{os.getpid()} {number} {count}"))
-
-    with workspace.open() as j:
-        for number in range(3):
-            threading.Thread(target=work, args=(number,), daemon=True).start()
-        for count in itertools.count():
-            (j.vacuum if count % 2 else j.reindex)()
-            send_to_parent("replaced")
-
-
-def test_random_kills_during_vacuum_and_reindex_lose_nothing(processes: Processes, workspace: Workspace) -> None:
-    """The invariants hold after each kill of a service under load."""
-    for number in range(12):
-        working = processes.start(work_and_replace, workspace)
-        for _ in range(1 + number % 3):
-            assert working.receive() == "replaced"
-        for _ in range(number * 200):
-            os.sched_yield()
-
-        assert working.kill() == KILLED
-
-        recovery, state = processes.run(recover, workspace, check_intent=False)
-        check_all(workspace, recovery, state)
-        assert {path.name for path in workspace.path.iterdir()} == JOURNAL_FILES

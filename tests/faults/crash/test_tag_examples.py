@@ -153,6 +153,7 @@ def replicated(new_cluster: object, processes: Processes) -> Iterator[Server]:
 @pytest.mark.postgres
 def test_rules_hold_through_lossless_failovers(processes: Processes, replicated: Server, tmp_path: Path) -> None:
     proxy, url = replicated.connect()
+    journal.open(url).close()
     competition = Competition(processes, url, tmp_path)
 
     def fail_over(stall: Stall) -> None:

@@ -1,1 +1,4 @@
-"""The service of the crash tests, killed at random moments instead of at each crash point."""
+"""The service of `tests/faults/crash`, killed at random moments instead of at each crash point.
+
+These campaigns share the checks of that folder, and therefore use its providers, which keep their records in files.
+"""

@@ -6,6 +6,7 @@ The seed determines each thread's actions, but not how the threads interleave.
 import random
 import threading
 import traceback
+import uuid
 from typing import get_args
 
 import journal
@@ -20,13 +21,14 @@ ROUNDS_MAX = 100_000  # Bounds the lifetime of an orphaned worker.
 FAILURES: tuple[ProviderFailure, ...] = get_args(ProviderFailure)
 
 
-def work(workspace: Workspace, name: str, seed: int) -> None:
+def work(workspace: Workspace) -> None:
+    name = uuid.uuid4().hex
     with workspace.open() as j:
         catch_up(j, workspace)
         send_to_parent("ready")
         threads = [
             threading.Thread(
-                target=run_thread, args=(j, workspace, f"{name}.{index}", random.Random(f"{seed} {index}"))
+                target=run_thread, args=(j, workspace, f"{name}.{index}", random.Random(random.getrandbits(64)))
             )
             for index in range(THREADS)
         ]

@@ -1,12 +1,8 @@
 """Kills random processes of the service, and then finishes and checks their work."""
 
-import random
-import signal
-import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
-from pathlib import Path
 
 from journal import Journal
 from tests.faults.chaos.forgetting import checks, service
@@ -20,7 +16,8 @@ from tests.faults.chaos.forgetting.service import (
     Service,
     open_journal,
 )
-from tests.support.processes import KILLED, ForkServer, Process, Processes
+from tests.faults.chaos.provider import Provider
+from tests.faults.chaos.supervisor import TIMEOUT_SECONDS, Summary, Supervisor
 from tests.support.threads import wait_until
 
 ROLES = (*2 * ("append", "read_slowly", "forget"), "consume", "recover", "recover_slowly", "rewind", "compact")
@@ -31,77 +28,49 @@ REQUIRED_COUNTS = (
     "overtaken recoveries",
     "complete reads",
     "rewinds",
-    "refusals",
+    "permanent failures",
     "compactions",
 )
-CRASH_POINTS = ("forget", "request")
+CRASH_POINTS = ("forget", "request")  # A random worker is usually asleep.
 ROUND_KILLS = 10
 KILL_INTERVAL_SECONDS = 0.25
-TIMEOUT_SECONDS = 120
 
 
-class Supervisor:
-    """Keeps one process running for each entry of `ROLES`."""
-
-    def __init__(
-        self, processes: Processes, start: Callable[[str], Process[None]], evidence: Evidence, rng: random.Random
-    ) -> None:
-        self._processes = processes
-        self._start = start
-        self._evidence = evidence
-        self._rng = rng
-        self._roles = {start(role): role for role in ROLES}
-
-    def kill_until(self, kills: int) -> None:
-        """Kill in rounds that each forget events, so that the kills cannot starve the service on a slow machine."""
-        while (earlier := self._evidence.counters.read())["kills"] < kills:
-            self._kill_round(min(kills, earlier["kills"] + ROUND_KILLS))
-            self.wait_for_counts(["forgotten events"], earlier)
-
-    def _kill_round(self, kills: int) -> None:
-        """Aim half of the kills at crash points, because a random process is usually asleep."""
-        while self._evidence.counters.read()["kills"] < kills:
-            if self._rng.choice([True, False]):
-                self._evidence.kill_marker(self._rng.choice(CRASH_POINTS)).touch()
-            else:
-                self._rng.choice(list(self._roles)).send_signal(signal.SIGKILL)
-            time.sleep(self._rng.uniform(0, 2 * KILL_INTERVAL_SECONDS))
-            self._replace_killed()
-
-    def wait_for_counts(self, names: Iterable[str], earlier: Counter[str]) -> None:
-        """Let the processes work until each of the named counts has increased."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while missing := set(names) - set(self._evidence.counters.read() - earlier):
-            assert time.monotonic() < deadline, f"stuck without any {sorted(missing)}"
-            time.sleep(KILL_INTERVAL_SECONDS)
-            self._replace_killed()
-            # Without a guard, an overtaken reader does not raise, and is never counted.
-            checks.check_nothing_repeated(self._evidence)
-            checks.check_no_gaps(self._evidence, checks.known_events(self._evidence))
-        self._replace_killed()
-
-    def _replace_killed(self) -> None:
-        for process, role in list(self._roles.items()):
-            if process.poll() is not None:
-                assert process.exit_code == KILLED, process.value()
-                self._processes.release(process)
-                del self._roles[process]
-                self._roles[self._start(role)] = role
-                self._evidence.counters.add("kills")
+def kill_in_rounds(supervisor: Supervisor, evidence: Evidence, total_kills: int) -> None:
+    """Kill in rounds that each forget events, so that the kills can't starve the service on a slow machine."""
+    while supervisor.kills < total_kills:
+        earlier = evidence.counters.read()
+        kills = min(ROUND_KILLS, total_kills - supervisor.kills)
+        supervisor.kill_at_random(kills=kills, pause_seconds_max=2 * KILL_INTERVAL_SECONDS, crash_points=CRASH_POINTS)
+        wait_for_counts(supervisor, evidence, ["forgotten events"], earlier)
 
 
-def finish(j: Journal, evidence: Evidence, rng: random.Random) -> None:
+def wait_for_counts(supervisor: Supervisor, evidence: Evidence, names: Iterable[str], earlier: Counter[str]) -> None:
+    """Let the workers run until each of the named counts has increased."""
+
+    def have_increased() -> bool:
+        if set(names) <= set(evidence.counters.read() - earlier):
+            return True
+        # Without a guard, an overtaken reader doesn't raise, and is never counted.
+        checks.check_nothing_repeated(supervisor.provider)
+        checks.check_no_gaps(evidence, checks.known_events(evidence, supervisor.provider))
+        return False
+
+    supervisor.run_until(have_increased, poll_seconds=KILL_INTERVAL_SECONDS)
+
+
+def finish(j: Journal, evidence: Evidence, provider: Provider) -> None:
     """Run the remaining effects, check everything, and check that no kill has left an order held for ever."""
     for crash_point in CRASH_POINTS:
-        evidence.kill_marker(crash_point).unlink(missing_ok=True)  # It would kill this process.
-    intents = Service(j, evidence, rng).intents
+        evidence.crash_points.claim(crash_point)  # Otherwise it would kill this process.
+    intents = Service(j, evidence).intents
     for name in ACTIONS:
         settled = j.recover(name, intents=partial(intents, name), max_sleep=TIMEOUT_SECONDS)
         assert settled.stopped is None, settled.stopped
-    events = checks.known_events(evidence)
+    events = checks.known_events(evidence, provider)
     evidence.counters.add("events", len(events))
-    checks.check_nothing_repeated(evidence)
-    checks.check_nothing_lost(evidence, events)
+    checks.check_nothing_repeated(provider)
+    checks.check_nothing_lost(provider, events)
     checks.check_no_gaps(evidence, events)
     checks.check_journal(j, events)
 
@@ -115,37 +84,24 @@ def finish(j: Journal, evidence: Evidence, rng: random.Random) -> None:
     checks.check_journal(j, events)
 
 
-def run(
-    directory: Path,
-    location: str,
-    *,
-    kills: int,
-    fail_over: Callable[[], None] | None = None,
-    seed: int = 1,
-    bug: str | None = None,
-) -> dict[str, int]:
-    """Run a campaign, check it, and return its counts. The failover comes after half of the kills."""
-    rng = random.Random(seed)
-    evidence = Evidence(directory)
-    with open_journal(location) as j:
+def run(supervisor: Supervisor, *, kills: int, bug: str | None = None) -> Summary:
+    """Append, consume, read, rewind and forget events through kills and, on PostgreSQL, a lossless failover."""
+    evidence = Evidence(supervisor.location, supervisor.directory)
+    with open_journal(evidence.location) as j:
         for name in ACTIONS:
             j.save_cursor(name, 0)
+    for role in ROLES:
+        supervisor.start(partial(service.main, evidence, role, bug))
 
-    with ForkServer() as processes:
+    before_failover: Counter[str] = Counter()
+    if supervisor.server is not None:
+        kill_in_rounds(supervisor, evidence, kills // 2)
+        supervisor.fail_over_once()
+        before_failover = evidence.counters.read()
+    kill_in_rounds(supervisor, evidence, kills)
+    wait_for_counts(supervisor, evidence, REQUIRED_COUNTS, before_failover)
+    supervisor.kill_all()
 
-        def start(role: str) -> Process[None]:
-            return processes.start(service.main, str(directory), location, role, rng.getrandbits(32), bug)
-
-        supervisor = Supervisor(processes, start, evidence, rng)
-        before_failover: Counter[str] = Counter()
-        if fail_over:
-            supervisor.kill_until(kills // 2)
-            evidence.failover_marker.touch()
-            fail_over()
-            before_failover = evidence.counters.read()
-        supervisor.kill_until(kills)
-        supervisor.wait_for_counts(REQUIRED_COUNTS, before_failover)
-
-    with open_journal(location) as j:
-        finish(j, evidence, rng)
-    return dict(sorted(evidence.counters.read().items()))
+    with open_journal(evidence.location) as j:
+        finish(j, evidence, supervisor.provider)
+    return supervisor.counts()

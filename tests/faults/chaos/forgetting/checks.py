@@ -1,34 +1,36 @@
 """Compares the provider's requests, the reads and the journal with the events that were stored."""
 
+from collections import Counter
+
 from journal import Journal
-from tests.faults.chaos.forgetting.evidence import Event, Evidence
+from tests.faults.chaos.forgetting.evidence import Event, Evidence, parse_request_key, request_key
 from tests.faults.chaos.forgetting.service import COMPACTED_ACCOUNT, KEPT_ACCOUNT, LONG_STREAMS, check_state
+from tests.faults.chaos.provider import Provider
 
 
-def known_events(evidence: Evidence) -> list[Event]:
+def known_events(evidence: Evidence, provider: Provider) -> list[Event]:
     """Return the events in order. If a kill interrupted an append, only the provider has seen the event."""
-    requested = {Event(*fields) for _, *fields in evidence.provider.known_keys()}
+    requested = {event for _, event in map(parse_request_key, provider.delivered())}
     return sorted(evidence.acknowledged() | requested)
 
 
-def check_nothing_repeated(evidence: Evidence) -> None:
-    provider = evidence.provider
-    for key in provider.known_keys():
-        action, *event = key
+def check_nothing_repeated(provider: Provider) -> None:
+    for key, requests in Counter(provider.delivered()).items():
+        action, event = parse_request_key(key)
         allowed = 1
-        if action == "decline":  # If a kill loses a refusal, the lookup finds no charge and allows another request.
-            allowed += len(provider.lookups(("charge", *event)))
-        assert provider.requests(key) <= allowed, f"repeated effect: {key}"
+        if action == "decline":  # If a kill loses a decline, the lookup finds no charge and allows another request.
+            allowed += len(provider.answered_lookups[request_key("charge", event)])
+        assert requests <= allowed, f"repeated effect: {key}"
 
 
-def check_nothing_lost(evidence: Evidence, events: list[Event]) -> None:
+def check_nothing_lost(provider: Provider, events: list[Event]) -> None:
     expected = set()
     for event in events:
-        actions = ("decline", "notify") if event.is_refused else ("charge", "ship", "notify")
-        expected |= {(action, *event) for action in actions}
-    received = evidence.provider.known_keys()
+        actions = ("decline", "notify") if event.is_declined else ("charge", "ship", "notify")
+        expected |= {request_key(action, event) for action in actions}
+    received = set(provider.delivered())
     assert expected <= received, f"lost effects: {expected - received}"
-    assert received <= expected, f"effects after a refusal: {received - expected}"
+    assert received <= expected, f"effects after a decline: {received - expected}"
 
 
 def check_no_gaps(evidence: Evidence, events: list[Event]) -> None:

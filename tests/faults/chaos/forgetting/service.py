@@ -1,7 +1,6 @@
 """The processes of a campaign. Each one repeats one method of `Service`, its role, until it is killed."""
 
 import contextlib
-import os
 import random
 import signal
 import threading
@@ -9,7 +8,6 @@ import time
 import uuid
 from datetime import timedelta
 from functools import partial
-from pathlib import Path
 from unittest import mock
 
 import journal
@@ -17,7 +15,8 @@ from journal import Committed, Intent, Journal, Reducer, Retry
 from journal.admin import Admin
 from journal.errors import CommitFailedError, CompactedCursorError, InvalidCompactionError, JournalUnavailableError
 from tests.faults.chaos.forgetting.bugs import BUGS
-from tests.faults.chaos.forgetting.evidence import Event, Evidence, Read
+from tests.faults.chaos.forgetting.evidence import Event, Evidence, Read, request_key
+from tests.faults.chaos.provider import DeclinedError
 from tests.support.stubs import RecordingLogger
 
 ORDERS = "orders"
@@ -34,7 +33,7 @@ STALL_SECONDS = 10
 KILL_DELAY_SECONDS_MAX = 0.01
 PAGE_EVENTS = 1
 BACKLOG_RECORDS_MAX = 50  # On a slow machine, the consumers would otherwise never catch up.
-REFUSED_SHARE = 0.2
+DECLINED_SHARE = 0.2
 CRASHING_SHARE = 0.1  # Consumers make no progress if each one dies at its first request.
 RETRY = Retry(initial=POLL_SECONDS, maximum=POLL_SECONDS)
 
@@ -48,10 +47,6 @@ SUM_OF_SEQUENCES = Reducer(
 )
 
 
-class DeclinedError(Exception):
-    """The provider's final refusal of a charge."""
-
-
 def open_journal(location: str) -> Journal:
     return journal.open(location, state=SUM_OF_SEQUENCES, grace=0.1, logger=RecordingLogger())
 
@@ -62,10 +57,9 @@ def check_state(j: Journal, stream: str) -> None:
 
 
 class Service:
-    def __init__(self, j: Journal, evidence: Evidence, rng: random.Random) -> None:
+    def __init__(self, j: Journal, evidence: Evidence) -> None:
         self._journal = j
         self._evidence = evidence
-        self._rng = rng
 
     def append(self) -> None:
         """Append a new event. An interrupted call is not repeated, because its ID may be forgotten by then."""
@@ -75,8 +69,8 @@ class Service:
         if last - handled > BACKLOG_RECORDS_MAX:
             return
         op_id = uuid.uuid4()
-        stream = self._rng.choice([ORDERS, f"{ORDER_PREFIX}{op_id}", *LONG_STREAMS])
-        event = j.append(stream, {"is_refused": self._rng.random() < REFUSED_SHARE}, op_id=op_id)
+        stream = random.choice([ORDERS, f"{ORDER_PREFIX}{op_id}", *LONG_STREAMS])
+        event = j.append(stream, {"is_declined": random.random() < DECLINED_SHARE}, op_id=op_id)
         assert isinstance(event, Committed)
         self._evidence.add_acknowledged(Event.of(event))
 
@@ -101,7 +95,7 @@ class Service:
             return self.intents("payments", event)
 
         try:
-            if self._rng.choice([True, False]):
+            if random.choice([True, False]):
                 j.recover("payments", intents=intents)
             else:
                 # The other cursor's open effects are no orphans.
@@ -112,8 +106,8 @@ class Service:
     def read_slowly(self) -> None:
         """Read from the floor. Most reads stall at their first event, until a later one is forgotten."""
         j = self._journal
-        stream = self._rng.choice([ORDERS, ORDERS, None])
-        stalls = self._rng.choice([True, True, False])
+        stream = random.choice([ORDERS, ORDERS, None])
+        stalls = random.choice([True, True, False])
         after = int(j.floor(stream))
         head = int(j.head())
         positions: list[int] = []
@@ -138,15 +132,15 @@ class Service:
         earlier_floor = j.floor()
         while j.floor() == earlier_floor:  # Constant rewinds would hold every event.
             time.sleep(POLL_SECONDS)
-        time.sleep(self._rng.uniform(0, PERIOD.total_seconds()))
-        name = self._rng.choice(list(ACTIONS))
+        time.sleep(random.uniform(0, PERIOD.total_seconds()))
+        name = random.choice(list(ACTIONS))
         floor = j.floor()
         cursor = j.cursor(name)
         assert floor <= cursor, f"the floor {floor} has passed cursor {name!r} at {cursor}"
         if floor == cursor:
             return
         with contextlib.suppress(CompactedCursorError):
-            if self._rng.choice([True, False]):
+            if random.choice([True, False]):
                 j.save_cursor(name, floor)
             else:
                 Admin(j).move_cursor(name, floor, actor="operator", reason="replay", force=True)
@@ -164,8 +158,8 @@ class Service:
 
     def forget(self) -> None:
         self._crash_point("forget")
-        past_refusals = self._rng.choice([True, False])
-        prefix = self._rng.choice(["", ORDER_PREFIX])
+        past_refusals = random.choice([True, False])
+        prefix = random.choice(["", ORDER_PREFIX])
         # A long stream must stay even if it is empty, or its sequence would start again.
         result = self._journal.forget_events(
             prefix, older_than=PERIOD, with_streams=prefix == ORDER_PREFIX, past_refusals=past_refusals
@@ -183,48 +177,44 @@ class Service:
             for action in ACTIONS[cursor]
         ]
 
-    def _send(self, action: str, event: Event) -> int:
-        if self._rng.random() < CRASHING_SHARE:
+    def _send(self, action: str, event: Event) -> str:
+        if random.random() < CRASHING_SHARE:
             self._crash_point("request")
-        if action == "charge" and event.is_refused:
-            self._evidence.provider.deliver(("decline", *event))
-            self._evidence.counters.add("refusals")
+        if action == "charge" and event.is_declined:
+            self._evidence.provider.deliver(request_key("decline", event))
+            self._evidence.counters.add("permanent failures")
             raise DeclinedError("insufficient funds")
-        proof = self._evidence.provider.deliver((action, *event))
+        proof = self._evidence.provider.deliver(request_key(action, event))
         time.sleep(REQUEST_SECONDS)
         return proof
 
-    def _look_up(self, action: str, event: Event) -> int | None:
+    def _look_up(self, action: str, event: Event) -> str:
         self._evidence.counters.add("lookups")
-        return self._evidence.provider.look_up((action, *event))
+        return self._evidence.provider.look_up(request_key(action, event))
 
     def _crash_point(self, name: str) -> None:
         """Kill this process in a moment, if the campaign has asked for that and no other process came first."""
-        try:
-            self._evidence.kill_marker(name).unlink()
-        except FileNotFoundError:
-            return
-        delay = self._rng.uniform(0, KILL_DELAY_SECONDS_MAX)
-        threading.Timer(delay, os.kill, (os.getpid(), signal.SIGKILL)).start()
+        crash_points = self._evidence.crash_points
+        if crash_points.claim(name):
+            delay = random.uniform(0, KILL_DELAY_SECONDS_MAX)
+            threading.Timer(delay, crash_points.signal_self, [signal.SIGKILL]).start()
 
     def _stall_until_forgotten(self, position: int) -> None:
-        """Give up after a while, because the caller may itself be holding the event."""
+        """Stop waiting after a while, because the caller may itself be holding the event."""
         deadline = time.monotonic() + STALL_SECONDS
         while self._journal.floor(ORDERS) < position and time.monotonic() < deadline:
             time.sleep(POLL_SECONDS)
 
 
-def main(directory: str, location: str, role: str, seed: int, bug: str | None) -> None:
+def main(evidence: Evidence, role: str, bug: str | None) -> None:
     if bug:
         BUGS[bug]()
-    evidence = Evidence(Path(directory))
-    rng = random.Random(seed)
     service = None
     while True:
         try:
-            service = service or Service(open_journal(location), evidence, rng)
+            service = service or Service(open_journal(evidence.location), evidence)
             getattr(service, role)()
         except (CommitFailedError, JournalUnavailableError):
-            if not evidence.failover_marker.exists():
+            if not evidence.is_announced("failover started"):
                 raise
-        time.sleep(rng.uniform(0, 2 * POLL_SECONDS))
+        time.sleep(random.uniform(0, 2 * POLL_SECONDS))

@@ -5,22 +5,21 @@ from unittest import mock
 
 from journal._backends.lmdb.mirror import writer
 from journal._backends.lmdb.mirror.format import HEADER_BYTES, Frame, Mark, MirrorFiles
-from tests.faults.chaos.mirror import crash_points
-from tests.faults.chaos.mirror.site import Site
+from tests.faults.chaos.mirror.site import MirrorSite
 
 
-def install(site: Site, bug: str | None) -> None:
+def install(site: MirrorSite, bug: str | None) -> None:
     real_write_header = MirrorFiles.write_header
     real_catch_up = writer.catch_up
 
     def write_header(files: MirrorFiles, file: int, mark: Mark) -> None:
-        crash_points.reach(site.directory, "mid-frame")
+        site.crash_points.reach("mid-frame")
         is_first_frame = mark.number > 0 and mark.start == HEADER_BYTES
         switches = is_first_frame and files.read_headers()[-1].file != mark.file
         real_write_header(files, file, mark)
         if switches:
             site.counters.add("switches of files")
-        crash_points.reach(site.directory, "after-frame")
+        site.crash_points.reach("after-frame")
 
     def catch_up(*arguments: Any, **options: Any) -> bool:
         has_redone = real_catch_up(*arguments, **options)

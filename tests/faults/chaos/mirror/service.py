@@ -1,16 +1,16 @@
 """A process that stores its share of the webhooks, reads those of the others, and runs their effects."""
 
+import signal
 import time
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Reducer, Retry
 from journal.errors import JournalError
-from tests.faults.chaos.mirror import crash_points, probes, tenants
-from tests.faults.chaos.mirror.site import PROCESSES, Site
+from tests.faults.chaos.mirror import probes, tenants
+from tests.faults.chaos.mirror.site import PROCESSES, MirrorSite
 from tests.faults.chaos.webhooks.service import Webhook, requests_of
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import TIMEOUT_SECONDS
@@ -25,43 +25,43 @@ RETRY = Retry(attempts=1000, initial=POLL_SECONDS, maximum=POLL_SECONDS)
 LATEST_WEBHOOKS = Reducer(list, lambda latest, webhook: [*latest[-5:], webhook], list[Any], snapshot_every=1)
 
 
-def options_of(site: Site) -> dict[str, Any]:
+def options_of(site: MirrorSite) -> dict[str, Any]:
     return {"mirror": site.mirror, "state": LATEST_WEBHOOKS, "grace": GRACE_SECONDS, "logger": RecordingLogger()}
 
 
-def send(site: Site, request: str) -> int:
-    crash_points.reach(site.directory, "before-request")
+def send(site: MirrorSite, request: str) -> str:
+    site.crash_points.reach("before-request")
     proof = site.provider.deliver(request)
-    crash_points.reach(site.directory, "after-request")
+    site.crash_points.reach("after-request")
     return proof
 
 
-def look_up(site: Site, request: str) -> int | None:
+def look_up(site: MirrorSite, request: str) -> str:
     site.counters.add("lookups")
     return site.provider.look_up(request)
 
 
-def append(site: Site, j: Journal, webhook: Webhook) -> None:
+def append(site: MirrorSite, j: Journal, webhook: Webhook) -> None:
     result = j.append(STREAM, webhook, op_id=webhook["delivery"])
     if isinstance(result, Committed):
         site.add_seen(result)
 
 
-def store_webhooks(site: Site, j: Journal, slot: int, catch_up: Callable[[], None]) -> None:
+def store_webhooks(site: MirrorSite, j: Journal, slot: int, catch_up: Callable[[], None]) -> None:
     """Store webhooks until the campaign ends. Like a real sender, never repeat one that was acknowledged."""
     while True:
         append(site, j, site.webhook(slot + PROCESSES * site.count_acknowledged(slot)))
         site.acknowledge(slot)
-        crash_points.reach(site.directory, "after-acknowledgement")
+        site.crash_points.reach("after-acknowledgement")
         j.load(STREAM)
         catch_up()
         for event in j.read(STREAM, backwards=True, limit=PROCESSES):
             site.add_seen(event)
-        if site.end_marker.exists():
+        if site.is_announced("campaign ended"):
             return
 
 
-def serve_with_recover(site: Site, slot: int) -> None:
+def serve_with_recover(site: MirrorSite, slot: int) -> None:
     def intents(event: Committed) -> list[Intent]:
         site.add_seen(event)
         return [
@@ -77,10 +77,10 @@ def serve_with_recover(site: Site, slot: int) -> None:
         store_webhooks(site, j, slot, settle)
 
 
-def serve_with_consumer(site: Site, slot: int) -> None:
+def serve_with_consumer(site: MirrorSite, slot: int) -> None:
     """Each process has another concurrency. The last one also calls `recover` beside whichever consumer runs."""
 
-    def send_unless_blocked(event: Committed, request: str) -> int:
+    def send_unless_blocked(event: Committed, request: str) -> str:
         if tenants.is_blocked(site, event):
             raise NotPerformed("the account is frozen")
         tenants.note_request(site, event)
@@ -113,11 +113,11 @@ def serve_with_consumer(site: Site, slot: int) -> None:
 SERVICES = {"recover": serve_with_recover, "consumer": serve_with_consumer}
 
 
-def main(directory: str, service: str, slot: int, bug: str | None) -> None:
-    site = Site(Path(directory))
+def main(site: MirrorSite, service: str, slot: int, bug: str | None) -> None:
     probes.install(site, bug)
     try:
         SERVICES[service](site, slot)
     except (JournalError, FileNotFoundError):
         if site.journal.exists():
             raise
+        site.crash_points.signal_self(signal.SIGKILL)  # The campaign has deleted the journal, and is about to kill us.

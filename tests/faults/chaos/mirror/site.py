@@ -1,27 +1,32 @@
-"""The files of a campaign: its input, the journal, the mirror, and what clients and the provider have seen."""
+"""The files of a campaign: its input, the journal, the mirror, and what clients have seen."""
 
 import json
 from pathlib import Path
 
 from journal import Committed
+from tests.faults.chaos.site import Site
 from tests.faults.chaos.webhooks.service import Webhook
-from tests.support.counters import Counters
-from tests.support.provider import FileProvider
 
 PROCESSES = 3
 _ACKNOWLEDGED_COUNTER = "acknowledged by {slot}"
 
 
-class Site:
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.journal = directory / "journal"
-        self.mirror = directory / "mirror"
-        self.provider: FileProvider = FileProvider(directory / "provider")  # It does not ignore a repeated request.
-        self.counters = Counters(directory)
-        self.end_marker = directory / "end"
-        self._input = directory / "input"
-        self._seen = directory / "seen"
+class MirrorSite(Site):
+    @property
+    def journal(self) -> Path:
+        return Path(self.location)
+
+    @property
+    def mirror(self) -> Path:
+        return self.directory / "mirror"
+
+    @property
+    def _input(self) -> Path:
+        return self.directory / "input"
+
+    @property
+    def _seen(self) -> Path:
+        return self.directory / "seen"
 
     def create(self, webhooks: list[Webhook]) -> None:
         for directory in (self.mirror, self._input, self._seen):

@@ -5,7 +5,7 @@ from zlib import crc32
 from journal import Committed, Journal
 from journal._consumers.progress import deferred
 from journal._log.cursors import read_row
-from tests.faults.chaos.mirror.site import Site
+from tests.faults.chaos.mirror.site import MirrorSite
 from tests.faults.chaos.webhooks.service import requests_of
 from tests.support.lines import append_line, read_lines
 
@@ -17,28 +17,21 @@ def tenant_of(event: Committed) -> int:
     return crc32(event.op_id.encode()) % TENANTS
 
 
-def block(site: Site, tenant: int | None) -> None:
+def block(site: MirrorSite, tenant: int | None) -> None:
     """Let the provider reject the requests of one tenant, or of none."""
     append_line(site.directory / "blocked", tenant)
 
 
-def is_blocked(site: Site, event: Committed) -> bool:
+def is_blocked(site: MirrorSite, event: Committed) -> bool:
     return read_lines(site.directory / "blocked")[-1:] == [tenant_of(event)]
 
 
-def is_delivered(site: Site, event: Committed) -> bool:
-    return site.provider.requests(requests_of(event.data)[-1]) > 0
+def is_delivered(site: MirrorSite, event: Committed) -> bool:
+    return site.provider.find(requests_of(event.data)[-1]) is not None
 
 
-def note_request(site: Site, event: Committed) -> None:
+def note_request(site: MirrorSite, event: Committed) -> None:
     append_line(site.directory / "order", [tenant_of(event), event.position])
-
-
-def check_order(site: Site) -> None:
-    requests = read_lines(site.directory / "order")
-    for tenant in range(TENANTS):
-        positions = [position for each, position in requests if each == tenant]
-        assert positions == sorted(positions), f"out of order: tenant {tenant}: {positions}"
 
 
 def count_passed(j: Journal) -> int:
@@ -48,15 +41,3 @@ def count_passed(j: Journal) -> int:
     if row is None or not any(deferred.read_failures(store, CURSOR, row, after=row.cursor)):
         return 0
     return sum(deferred.has_passed(store, CURSOR, row, event.position) for event in j.read(after=row.cursor))
-
-
-def check_cursor(site: Site, j: Journal, events: list[Committed]) -> None:
-    """Check that the stored cursor has passed only events that were delivered. No process may be running."""
-    store = j._handle.store
-    if row := read_row(store, CURSOR):
-        for event in events:
-            is_passed = deferred.has_passed(store, CURSOR, row, event.position)
-            assert not is_passed or is_delivered(site, event), f"lost effect: {row} has passed {event.op_id}"
-    if passed := count_passed(j):
-        site.counters.add("losses with a blocked tenant")
-        site.counters.add("events restored as settled past a blocked one", passed)

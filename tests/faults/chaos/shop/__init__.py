@@ -1,1 +1,1 @@
-"""A whole service under mixed faults of its processes, network and database. See `campaign.py`."""
+"""A whole service, with timers, compensations and read models, under faults of its workers, network and database."""

@@ -63,7 +63,7 @@ def _overriding(**overrides: Any) -> Any:
 
 LONG_BUGS: Final = {
     "concurrency keeps no order": Bug(Journal, "recover", _overriding(concurrency=8, ordered_by=None), "sent ahead"),
-    "refusal is forgotten": Bug(
+    "permanent failure is forgotten": Bug(
         Journal,
         "forget_events",
         _overriding(past_refusals=True, older_than=timedelta(seconds=0.001)),
@@ -73,13 +73,13 @@ LONG_BUGS: Final = {
 """The bugs that only a long campaign can find."""
 
 OUTAGE_BUGS: Final = {
-    "bound is too high": CONSUMER_BUGS["bound is too high"],
+    "in-doubt limit is too high": CONSUMER_BUGS["in-doubt limit is too high"],
     "deferred event is not saved": CONSUMER_BUGS["deferred event is not saved"]._replace(violation="has passed"),
 }
 """The bugs that only show while streams are blocked."""
 
 BUGS: Final = {
-    "timeout counts as a refusal": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
+    "timeout counts as not performed": Bug(outcomes, "classify", lambda *_, **__: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(lookups, "_not_found", _accept_a_miss, "was lost"),
     "proof is ignored": Bug(lookups, "_found", _ignore_the_answer, "needed an operator without cause"),
     "result of a mail is dropped": Bug(outcomes, "record_success", _drop_the_result, "no fault explains"),
@@ -87,7 +87,7 @@ BUGS: Final = {
     "tag finds no event": Bug(TagSelection, "matches", lambda *_: False, "redeemed more than once"),
     "recover gets no effects": Bug(ledger, "effects_of", lambda *_: {}, "the cursor of recover has passed"),
     "recover gets its effects in reverse": Bug(ledger, "effects_of", _reverse_the_effects, "recover sent"),
-    "refusal is final at once": Bug(outcomes, "record_failure", _forget_earlier_attempts, "hides the charge"),
+    "permanent failure is final at once": Bug(outcomes, "record_failure", _forget_earlier_attempts, "hides the charge"),
     "shared key differs": Bug(Committed, "effect_key", _with_a_key_per_process, "payout was duplicated"),
     "command loads the initial state": Bug(Transaction, "load", lambda *_: 0, "old state"),
     "command drops an event": Bug(Transaction, "append", _drop_the_credit, "money has appeared or disappeared"),

@@ -5,30 +5,29 @@ process. The seed determines the faults and the load, but not how they interleav
 """
 
 import contextlib
-import random
+import dataclasses
 import shutil
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, Self
-
-import msgspec
 
 import journal
 from journal import Committed
 from journal.admin import Admin
-from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Faults, Server, Worker
-from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
+from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Server, Worker
 from tests.faults.chaos.shop import endpoints, ledger, read_models, service, shop
 from tests.faults.chaos.shop.bugs import BUGS
 from tests.faults.chaos.shop.checks import Checks
 from tests.faults.chaos.shop.client import Client
-from tests.faults.chaos.shop.site import OUTAGE_ERRORS, PassingError, Site, patiently
+from tests.faults.chaos.shop.conditions import UNRELIABLE, WEIGHTS, RandomConditions
+from tests.faults.chaos.shop.hosts import Host, current_release
+from tests.faults.chaos.shop.site import OUTAGE_ERRORS, SILENCE, PassingError, ShopSite, patiently
+from tests.faults.chaos.supervisor import Deck, Summary, Supervisor
 from tests.support.lines import read_lines
-from tests.support.processes import Processes
+from tests.support.postgres import sql
 from tests.support.threads import BackgroundCall, wait_until
 
 LOAD: Final = 2.5
@@ -43,7 +42,21 @@ STOPS: Final = ("recovery_stopped", "consumer_failed", "consumer_stuck")
 CURSORS: Final = {ledger.CURSOR: None, shop.CURSOR: None, **read_models.STREAMS}
 """The stream of each cursor, if it has one."""
 
-Deck = Sequence[Callable[[], None]]
+
+def run(supervisor: Supervisor, *, seconds: float, load: float = LOAD) -> Summary:
+    """Run a shop in three workers while they, the network and the database fail."""
+    # If failovers lose commits, the client can't tell a lost notice from a forgotten one.
+    with Campaign(supervisor, is_long=supervisor.is_lossless, load=load) as campaign:
+        campaign.inject_faults(seconds)
+        violations = campaign.finish()
+        for topic, counts in campaign.coverage().items():
+            if missing := [case for case, count in counts.items() if count == 0]:
+                violations.append(f"{topic}: {missing} did not occur. Run for longer.")
+        if supervisor.server is not None:
+            campaign.client.journal.backup(supervisor.directory / "journal")
+        summary = campaign.summary()
+    assert not violations, "\n".join([*violations, f"summary: {summary}"])
+    return summary
 
 
 def _wait_for_zero(count_left: Callable[[], int]) -> None:
@@ -67,45 +80,33 @@ class Campaign:
 
     def __init__(
         self,
-        processes: Processes,
-        directory: Path,
-        store: str,
-        seed: int,
+        supervisor: Supervisor,
         *,
-        asynchronous_failover: bool = False,
         is_long: bool = False,
         only_concurrency: int = 0,
         workers: int = 3,
         load: float = LOAD,
         bug: str | None = None,
     ) -> None:
-        self.faults = Faults()
-        self._directory = directory
-        self._seeds = random.Random(seed)
-        self._rng = self._new_rng()
-        self._is_lossy = asynchronous_failover
+        self._supervisor = supervisor
+        self._faults = supervisor.faults
+        self._provider = supervisor.provider
+        self._site = site = ShopSite(supervisor.location, supervisor.directory, is_long, only_concurrency)
         self._is_closing = threading.Event()
-        self._server: Server | None = None
+        weights = UNRELIABLE if bug in BUGS else WEIGHTS  # These bugs show only after a failure.
+        self._provider.conditions = RandomConditions(supervisor.new_rng(), weights)
+        if supervisor.server is not None:
+            journal.open(site.location).close()
+            sql(supervisor.server.primary.url, f"UPDATE header SET silent_after = '{SILENCE} seconds'")
+        if site.mirror:
+            site.mirror.mkdir()
         with contextlib.ExitStack() as stack:
-            weights = UNRELIABLE if bug in BUGS else WEIGHTS  # These bugs show only after a failure.
-            self._provider = stack.enter_context(contextlib.closing(Provider(self._new_rng(), weights)))
-            stack.callback(self._save_records)
-            if store == "postgres":
-                self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)
-                stack.callback(self._server.close)
-                self._server.start()
-            site = Site(str(directory / "journal"), self._provider.port, directory, is_long, only_concurrency)
-            own_site = site._replace(location=self._server.connect()[1]) if self._server else site
-            self._site = own_site
-            if own_site.mirror:
-                own_site.mirror.mkdir()
-            self.client = Client(processes, own_site, self._provider, self.faults, self._new_rng(), load)
+            self.client = Client(supervisor.processes, site, self._provider, self._faults, supervisor.new_rng(), load)
             stack.callback(self.client.close)
-            self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
+            self.workers = [self._start_worker(bug) for _ in range(workers)]
             self._load = BackgroundCall(self._run_client)
             stack.callback(self._stop_client)
-            for worker in self.workers:
-                stack.callback(worker.close)
+            stack.callback(supervisor.close_workers)  # A suspended worker could block the client.
             self._stack = stack.pop_all()
 
     def __enter__(self) -> Self:
@@ -114,12 +115,10 @@ class Campaign:
     def __exit__(self, *_: object) -> None:
         self._stack.close()
 
-    def _new_rng(self) -> random.Random:
-        return random.Random(self._seeds.getrandbits(64))
-
-    def _start_worker(self, processes: Processes, site: Site, bug: str | None) -> Worker:
-        proxy, location = self._server.connect() if self._server else (None, site.location)
-        return Worker(processes, site._replace(location=location), proxy, self.faults, self._new_rng(), bug)
+    def _start_worker(self, bug: str | None) -> Worker:
+        proxy, location = self._supervisor.connect()
+        host = Host(self._supervisor, dataclasses.replace(self._site, location=location), bug)
+        return self._supervisor.start_with(host.launch, proxy)
 
     def _run_client(self) -> None:
         while not self._is_closing.wait(0.02):
@@ -129,61 +128,41 @@ class Campaign:
         self._is_closing.set()
         self._load.result()
 
-    def _save_records(self) -> None:
-        (self._directory / "provider.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self._provider.entries))
-        (self._directory / "faults.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self.faults))
-        if self._server is not None:
-            (self._directory / "server.log").write_bytes(self._server.log)
-
     # Faults
 
-    def inject_faults(self, seconds: float, decks: Sequence[Deck] | None = None) -> None:
-        """Play each deck of faults in a thread of its own, for `seconds` and until each fault has been injected once.
+    def inject_faults(self, seconds: float) -> None:
+        """Inject all faults of each worker, and at the same time those of the server or of a journal with a mirror."""
+        worker_pause = min(WORKER_PAUSE_SECONDS_MAX, seconds / 5)
+        store_pause = min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)
+        decks = [Deck(worker.faults(), worker_pause) for worker in self.workers]
+        if store_faults := self._store_faults():
+            decks.append(Deck(store_faults, store_pause))
+        self.play(decks, seconds)
 
-        By default, each worker has a deck with all of its faults, and so has the server or a journal with a mirror.
-        """
-        pause = min(WORKER_PAUSE_SECONDS_MAX, seconds / 5)
-        plans = [(deck, pause) for deck in decks or [worker.faults() for worker in self.workers]]
-        if decks is None and self._server is not None:
-            deck: Deck = [self._server.crash, self._server.fail_over]
-            if self._is_lossy:
-                deck = [self._server.crash, partial(self._lose_history, self._server)]
-            plans.append((deck, min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)))
-        if decks is None and self._site.mirror:
-            plans.append(([self.lose_journal], min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)))
-        end = time.monotonic() + seconds
-        calls = [BackgroundCall(partial(self._play, *plan, end, self._new_rng())) for plan in plans]
-        while not all(call.is_done for call in calls):
-            if any(call.raised for call in [*calls, self._load]):
-                self._is_closing.set()
-            time.sleep(0.1)
-        for call in calls:
-            call.result()
+    def play(self, decks: Sequence[Deck], seconds: float) -> None:
+        self._supervisor.play(decks, seconds, has_failed=lambda: self._load.raised)
 
-    def _play(self, deck: Deck, pause_max: float, end: float, rng: random.Random) -> None:
-        is_first_round = True
-        while True:
-            for fault in rng.sample(deck, len(deck)):
-                if not is_first_round and time.monotonic() >= end:
-                    return
-                if self._is_closing.wait(rng.uniform(0, pause_max)):
-                    return
-                fault()
-            is_first_round = False
+    def _store_faults(self) -> list[Callable[[], None]]:
+        server = self._supervisor.server
+        if server is None:
+            return [self.lose_journal] if self._site.mirror else []
+        if self._supervisor.is_lossless:
+            return [server.crash, server.fail_over]
+        return [server.crash, partial(self._lose_history, server)]
 
     def _lose_history(self, server: Server) -> None:
         """Promote a standby that lacks the last seconds, and then follow the operator's guide."""
         with self.client.lock:
             safe = {each.id for each in self.client.expected if each.is_finished}
         with contextlib.ExitStack() as stack:
-            with self.faults.during(LOSSY):
+            with self._faults.during(LOSSY):
                 server.detach_standby()
-                time.sleep(self._rng.uniform(1, 4))
+                time.sleep(self._supervisor.rng.uniform(1, 4))
                 stack.enter_context(self.client.lock)
                 server.promote_standby()
                 server.add_standby()
                 self.client.repeat_requests(safe)
-            time.sleep(self._rng.uniform(0, 3))
+            time.sleep(self._supervisor.rng.uniform(0, 3))
             self.client.confirm_restore()
 
     def lose_journal(self) -> None:
@@ -193,9 +172,9 @@ class Campaign:
         with contextlib.ExitStack() as stack:
             for worker in self.workers:
                 stack.enter_context(worker.lock)
-            with self.client.lock, self.faults.during(LOST_JOURNAL):
+            with self.client.lock, self._faults.during(LOST_JOURNAL):
                 for worker in self.workers:
-                    worker.crash()
+                    worker.kill()
                 head, events = self.client.journal.head(), self.client.events()
                 shutil.rmtree(location)
                 self.client.close()
@@ -205,7 +184,7 @@ class Campaign:
                 assert self.client.journal.head() >= head, "the restore has lost records"
                 assert self.client.events()[: len(events)] == events, "the restore has lost or changed events"
             for worker in self.workers:
-                worker.replace()
+                worker.start()
 
     # The outcome
 
@@ -227,10 +206,10 @@ class Campaign:
         return found
 
     def _logged(self) -> list[Any]:
-        return read_lines(self._directory / "events.jsonl")
+        return read_lines(self._site.directory / "events.jsonl")
 
     def _checks(self) -> Checks:
-        return Checks(self._site, self.client, self._provider.entries.copy(), self.faults)
+        return Checks(self._site, self.client, self._provider.entries.copy(), self._faults)
 
     def finish(self) -> list[str]:
         """End the load, wait for all requests and cursors, stop the workers, and return all violations."""
@@ -243,11 +222,13 @@ class Campaign:
         _wait_for_zero(lambda: 0 if self._load.is_done else patiently(self._count_unsettled_notices))
         self._stop_client()
         # The newest worker may still be starting. It would empty the statement after we have seen it catch up.
-        wait_until(lambda: read_models.built_release(self._directory) == self.faults.release(), is_expensive=True)
+        wait_until(
+            lambda: read_models.built_release(self._site.directory) == current_release(self._faults), is_expensive=True
+        )
         self._wait_for_cursors()
         _wait_for_zero(lambda: len(patiently(Admin(self.client.journal).outbox)))
         for worker in self.workers:
-            worker.shut_down()
+            worker.terminate()
         return self.violations(is_final=True) + self._final_violations()
 
     def _count_unsettled_notices(self) -> int:
@@ -278,8 +259,8 @@ class Campaign:
             "ledger's effects": checks.ledger_counts(),
             "timeouts": {"all": len(timeouts), "after an effect": sum(event["ran"] > 0 for event in timeouts)},
             "blocks left": {"all": len(blocks), "during an effect": busy_blocks},
-            "ledger's refusals": checks.refusal_counts("ledger"),
-            "trips' refusals": checks.refusal_counts("trip"),
+            "ledger's declines": checks.decline_counts("ledger"),
+            "trips' declines": checks.decline_counts("trip"),
             "trips": {"paid": actions["tickets"], "compensated": actions["apologize"]},
             "expenses": {"approved": texts["approved"], "expired": texts["expired"]},
             "shared keys": checks.payout_counts(),
@@ -288,7 +269,7 @@ class Campaign:
             coverage["notices"] = self.client.notices.counts(self.client.journal)
             coverage["blocked streams"] = self.client.outages.counts(logged)
         if self._site.mirror:
-            coverage["mirror"] = {"lost journals": sum(fault.kind == LOST_JOURNAL for fault in self.faults)}
+            coverage["mirror"] = {"lost journals": sum(fault.kind == LOST_JOURNAL for fault in self._faults)}
         return coverage
 
     def _final_violations(self) -> list[str]:
@@ -302,7 +283,7 @@ class Campaign:
         found += [f"verify found {finding}" for finding in j.verify(deep=True)]
         if self._site.mirror:
             found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]
-        if not self._is_lossy and j.restored() is not None:
+        if self._supervisor.is_lossless and j.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in self._logged():
             if event["event"] in ("call_failed", "consumer_ended"):
@@ -314,7 +295,7 @@ class Campaign:
                 found.append(f"a cursor stopped at {event['key']} with the reason {event['reason']}")
         return list(dict.fromkeys(found))  # Every call may raise the same error.
 
-    def summary(self) -> str:
+    def summary(self) -> Summary:
         expected, entries = self.client.expected, self._provider.entries
         checks = self._checks()
         deliveries = checks.deliveries
@@ -322,10 +303,10 @@ class Campaign:
         events = Counter(event["event"] for event in logged)
         stops = Counter(event["reason"] for event in logged if event["event"] == "recovery_stopped")
         causes = Counter(checks.cause_of(mail) for mail in self.client.operator.uncertain_mails)
-        lines = {
+        return {
             "requests": f"{len(expected)}: {dict(Counter(each.kind for each in expected))}",
-            "faults": f"{len(self.faults)}: {dict(Counter(fault.kind for fault in self.faults))}",
-            "releases": self.faults.release() + 1,
+            "faults": f"{len(self._faults)}: {dict(self._faults.kinds())}",
+            "releases": current_release(self._faults) + 1,
             "pauses": len(self.client.operator.pauses),
             "events": len(self.client.events()),
             "rebuilds": self.client.rebuilds,
@@ -338,4 +319,3 @@ class Campaign:
             "late outcomes": events["effect_reported_late"],
             "rewound requests": sum(each.is_rewound for each in expected),
         }
-        return "\n".join(f"{name:>18}: {value}" for name, value in lines.items())

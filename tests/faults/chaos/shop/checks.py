@@ -8,20 +8,21 @@ from collections.abc import Iterator
 from journal import Committed
 from journal.values import EffectRecord
 from tests.faults.chaos.faults import Fault, Faults
-from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, Entry
+from tests.faults.chaos.provider import Entry
 from tests.faults.chaos.shop import ledger, shop
 from tests.faults.chaos.shop.client import Client, Expectation
+from tests.faults.chaos.shop.conditions import CONCURRENT_CONSUMER, DEBIT
 from tests.faults.chaos.shop.endpoints import Answer
 from tests.faults.chaos.shop.operators import UncertainMail
 from tests.faults.chaos.shop.outages import LOST
-from tests.faults.chaos.shop.site import RETRY_AFTER, SILENCE, Site
+from tests.faults.chaos.shop.site import RETRY_AFTER, SILENCE, ShopSite
 from tests.support.lines import read_lines
 
 TOLERANCE_SECONDS = 0.001  # for rounding
 
 
 class Checks:
-    def __init__(self, site: Site, client: Client, entries: list[Entry], faults: Faults) -> None:
+    def __init__(self, site: ShopSite, client: Client, entries: list[Entry], faults: Faults) -> None:
         self._site = site
         self._client = client
         self._entries = entries
@@ -43,7 +44,7 @@ class Checks:
             yield from self._texts(expectation)
             yield from self._times(expectation)
         yield from self._order()
-        yield from self._refusals()
+        yield from self._permanent_failures()
         yield from self._pauses()
         yield from self._retry_after()
         for key, record in self._client.operator.needed_without_cause.items():
@@ -117,7 +118,7 @@ class Checks:
             elif result != positions[name] and not self._faults.lost_history(started_at, ended_at):
                 yield f"{name} was acknowledged at {result}, but is stored at {positions[name]}"
 
-    def _refusals(self) -> Iterator[str]:
+    def _permanent_failures(self) -> Iterator[str]:
         """Check that only a fault makes anyone repeat a declined debit."""
         for key, entries in self._debits.items():
             attempts = sorted(entries, key=lambda entry: entry.request.started_at)
@@ -141,10 +142,10 @@ class Checks:
         elif phase != "failed" or not was_declined:
             yield f"{key} was given up as {phase}: {attempts}"
         elif key in self.deliveries:
-            # If a failover has lost the first attempt, the journal has no reason to doubt the refusal.
+            # If a failover has lost the first attempt, the journal has no reason to doubt the decline.
             is_excused = self._faults.lost_history(attempts[0].request.started_at, attempts[-1].arrived_at)
             if not is_excused:
-                yield f"a refusal hides the charge of {key}: {attempts}"
+                yield f"a permanent failure hides the charge of {key}: {attempts}"
 
     def ledger_violations(
         self, events: list[Committed], cursor: int, debits: dict[str, EffectRecord | None]
@@ -177,7 +178,7 @@ class Checks:
         counts = Counter(text.replace(CONCURRENT_CONSUMER, "consumer") for text in texts)
         return {f"{api} {call}": counts[f"{api} {call}"] for api in ledger.APIS for call in ledger.CALLS}
 
-    def refusal_counts(self, sender: str) -> dict[str, int]:
+    def decline_counts(self, sender: str) -> dict[str, int]:
         """Return how many debits of the ledger or of the trips were declined after each kind of loss."""
         counts: Counter[str] = Counter()
         for key, entries in self._debits.items():

@@ -20,16 +20,18 @@ from journal import Committed, EffectFailedError, EffectUnresolvedError, Refused
 from journal.errors import CompactedCursorError
 from journal.values import EffectRecord
 from tests.faults.chaos.faults import Faults
-from tests.faults.chaos.provider import DEBIT, FIRST_DEBITS, Provider
+from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.shop import bank, coupons, endpoints, ledger, notices, read_models, service, shop
+from tests.faults.chaos.shop.conditions import DEBIT, FIRST_DEBITS
+from tests.faults.chaos.shop.hosts import current_release
 from tests.faults.chaos.shop.operators import Operator
 from tests.faults.chaos.shop.outages import Outages
-from tests.faults.chaos.shop.site import FileLogger, Site, patiently
+from tests.faults.chaos.shop.site import FileLogger, ShopSite, patiently
 from tests.support.processes import Processes
 
 POLL_SECONDS: Final = 1
 RESEND_SECONDS_MAX: Final = 3 * notices.PERIOD.total_seconds()
-"""The longest absence of the operator. Some refusals must become old enough to be forgotten."""
+"""The longest absence of the operator. Some permanent failures must become old enough to be forgotten."""
 OUTAGE_SECONDS: Final = (8, 20)
 """The range of an outage's length. Several workers take the cursor meanwhile."""
 CALM_SECONDS_MAX: Final = 15
@@ -68,7 +70,7 @@ class Expectation:
         return self.id.partition("-")[0]
 
 
-def redeem_without_the_tag(site: Site, name: str) -> None:
+def redeem_without_the_tag(site: ShopSite, name: str) -> None:
     """Append in a process of a release that lacks the tag. The commands that follow must build it again."""
 
     def redeem() -> None:
@@ -87,7 +89,7 @@ class Client:
     """
 
     def __init__(
-        self, processes: Processes, site: Site, provider: Provider, faults: Faults, rng: random.Random, load: float
+        self, processes: Processes, site: ShopSite, provider: Provider, faults: Faults, rng: random.Random, load: float
     ) -> None:
         self.expected: list[Expectation] = []
         self.rebuilds = 0
@@ -353,7 +355,7 @@ class Client:
         self._rebuild()
 
     def _rebuild(self) -> None:
-        for model in read_models.declare(self._site.directory, self._faults.release()):
+        for model in read_models.declare(self._site.directory, current_release(self._faults)):
             with contextlib.suppress(CompactedCursorError):  # The table must then keep its rows.
                 patiently(partial(model.rebuild, self.journal))
                 self.rebuilds += 1

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from journal import Accepted, AsyncJournal, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, RetryAfter
 from journal.errors import EffectInFlightError, SequenceConflictError
 from tests.faults.chaos.shop import bank, coupons
-from tests.faults.chaos.shop.site import Site
+from tests.faults.chaos.shop.site import ShopSite
 from tests.support.lines import append_line, read_lines
 
 
@@ -29,22 +29,22 @@ class Answer(NamedTuple):
     ended_at: float
 
 
-def post(site: Site, name: str) -> None:
+def post(site: ShopSite, name: str) -> None:
     """Send a request. The first word of its name selects the endpoint."""
     (site.directory / f"{name}.{secrets.token_hex(4)}.request").touch()
 
 
-def pending(site: Site, name: str) -> list[Path]:
+def pending(site: ShopSite, name: str) -> list[Path]:
     """Return the unanswered requests whose names match a pattern."""
     return list(site.directory.glob(f"{name}.*.request"))
 
 
-def answers(site: Site) -> list[Answer]:
+def answers(site: ShopSite) -> list[Answer]:
     return [Answer(*line) for line in read_lines(site.directory / "answers.jsonl")]
 
 
 class Endpoints:
-    def __init__(self, site: Site, journal: Journal) -> None:
+    def __init__(self, site: ShopSite, journal: Journal) -> None:
         self._site = site
         self._journal = journal
         self.routes = {"transfer": self._transfer, "coupon": self._redeem, "refund": self._refund}

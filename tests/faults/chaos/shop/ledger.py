@@ -9,9 +9,10 @@ from functools import partial
 from typing import Any, Final
 
 from journal import AsyncJournal, Committed, Intent, Journal
-from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, DeclinedError
+from tests.faults.chaos.provider import DeclinedError
 from tests.faults.chaos.shop import notices
-from tests.faults.chaos.shop.site import RETRY, FileLogger, Site, keep_calling
+from tests.faults.chaos.shop.conditions import CONCURRENT_CONSUMER, DEBIT
+from tests.faults.chaos.shop.site import RETRY, FileLogger, ShopSite, keep_calling
 
 CURSOR: Final = "ledger"
 ORDERS: Final = "orders"
@@ -58,7 +59,7 @@ def effects_of(event: Committed) -> dict[str, str]:
     if not isinstance(event.data, Placed):
         return {}
     actions = [ENROL, POST, PAYOUT]
-    if event.data.id.endswith("-0"):  # A refusal holds up the cursor for seconds, so only some orders risk one.
+    if event.data.id.endswith("-0"):  # A decline blocks the cursor for seconds, so only some orders risk one.
         actions.append(DEBIT)
     return {key_of(event, action): action for action in actions}
 
@@ -66,7 +67,7 @@ def effects_of(event: Committed) -> dict[str, str]:
 class Ledger:
     """Posts the orders to the provider. The text of each request names the API and the call that have sent it."""
 
-    def __init__(self, site: Site, journal: Journal, is_stopping: threading.Event) -> None:
+    def __init__(self, site: ShopSite, journal: Journal, is_stopping: threading.Event) -> None:
         self._site = site
         self._journal = journal
         self._async_journal = AsyncJournal(journal._handle)

@@ -1,4 +1,4 @@
-"""Events in several streams, which the ledger sends concurrently and forgets. The operator resends refused ones."""
+"""Events in several streams, which the ledger sends concurrently and forgets. The operator resends declined ones."""
 
 import contextlib
 import itertools
@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 from journal import Committed, Journal, Key, NotPerformed
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, SequenceConflictError
-from tests.faults.chaos.provider import CONCURRENT_CONSUMER, Entry, Provider
+from tests.faults.chaos.provider import Entry, Provider
+from tests.faults.chaos.shop.conditions import CONCURRENT_CONSUMER
 
 PREFIX: Final = "notices-"
 STREAMS: Final = tuple(f"{PREFIX}{customer}" for customer in ("ann", "bob", "cat", "dan", "eve", "fay", "gus"))
@@ -88,7 +89,7 @@ class Notices:
         return next((stream for stream in STREAMS if stream not in busy), None)
 
     def resend(self, journal: Journal) -> None:
-        """Resend each refused notice, and retry each resend that has failed."""
+        """Resend each declined notice, and retry each resend that has failed."""
         admin = Admin(journal)
         for record in list(journal.effects(phase="failed")):
             match record.key, record.reason:

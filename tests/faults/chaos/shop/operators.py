@@ -13,7 +13,7 @@ from journal.values import EffectRecord
 from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.shop import notices, shop
-from tests.faults.chaos.shop.site import GRACE, RUN_TIMEOUT, Site
+from tests.faults.chaos.shop.site import GRACE, RUN_TIMEOUT, ShopSite
 from tests.support.lines import read_lines
 
 ACTOR: Final = "operator"
@@ -36,7 +36,7 @@ class Operator:
         needed_without_cause: The uncertain effects that no fault can justify, because they have a lookup.
     """
 
-    def __init__(self, site: Site, provider: Provider) -> None:
+    def __init__(self, site: ShopSite, provider: Provider) -> None:
         self.pauses = Faults()
         self.uncertain_mails: set[UncertainMail] = set()
         self.needed_without_cause: dict[str, EffectRecord] = {}

@@ -13,8 +13,9 @@ from journal._consumers.progress import deferred
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log.cursors import read_row
 from tests.faults.chaos.faults import LOST_JOURNAL, Faults
-from tests.faults.chaos.provider import CONCURRENT_CONSUMER, DEBIT, Entry, Outcome, Provider
+from tests.faults.chaos.provider import Entry, Outcome, Provider
 from tests.faults.chaos.shop import ledger
+from tests.faults.chaos.shop.conditions import CONCURRENT_CONSUMER, DEBIT
 from tests.faults.chaos.shop.notices import NOTIFY, STREAMS, Notices
 
 LOST: Final[tuple[Outcome, ...]] = ("reply lost", "request lost")
@@ -47,7 +48,7 @@ class Outages:
     def begin(self, rng: random.Random, *, is_wide: bool) -> list[str]:
         """Let all requests of some streams fail, and return those streams."""
         streams = rng.sample(STREAMS, WIDE if is_wide else rng.randint(1, 2))
-        outcomes: tuple[Outcome, ...] = LOST if is_wide else (*LOST, "refused", "throttled")
+        outcomes: tuple[Outcome, ...] = LOST if is_wide else (*LOST, "rejected", "throttled")
         self._provider.outages = {stream: rng.choice(outcomes) for stream in streams}
         return streams
 
@@ -84,10 +85,10 @@ class Outages:
         for entry in firsts:
             doubts = [key for key, start, end in periods if start < entry.request.started_at < end]
             if len(doubts) >= 2 * _concurrency(entry, logged):
-                yield f"{entry.request.key} was sent beyond the bound, after {doubts}"
+                yield f"{entry.request.key} was sent beyond the limit, after {doubts}"
 
     def _period_in_doubt(self, first: Entry) -> tuple[float, float]:
-        """Return the period in which a lost first attempt counts for the bound, whichever worker has the cursor."""
+        """Return the period in which a lost first attempt counts toward the limit, whichever worker has the cursor."""
         request = first.request
         if self._faults.between(request.started_at, first.answered_at + SAVE_SECONDS, request.pid):
             return 0, 0  # Its failure may never have been stored.
@@ -112,7 +113,7 @@ class Outages:
             "blocked events": len(blocked),
             "events behind them": len(waited - blocked),
             "notices sent past them": ran_past,
-            "bound reached": sum(b.is_at_limit and not a.is_at_limit for a, b in itertools.pairwise(self._samples)),
+            "limit reached": sum(b.is_at_limit and not a.is_at_limit for a, b in itertools.pairwise(self._samples)),
             "kills": faults["SIGKILL"],
             "failovers or lost journals": faults["synchronous failover"] + faults[LOST_JOURNAL],
             **{f"retries by {name}": attempts[name] for name in ("recover", "concurrency 2", "concurrency 4")},

@@ -18,7 +18,16 @@ from journal._runtime.handle import import_postgres
 from tests.faults.chaos.shop import bank, coupons, ledger, notices, read_models, shop
 from tests.faults.chaos.shop.bugs import plant
 from tests.faults.chaos.shop.endpoints import Endpoints
-from tests.faults.chaos.shop.site import GRACE, RETRY, RUN_TIMEOUT, SILENCE, FileLogger, Site, keep_calling, patiently
+from tests.faults.chaos.shop.site import (
+    GRACE,
+    RETRY,
+    RUN_TIMEOUT,
+    SILENCE,
+    FileLogger,
+    ShopSite,
+    keep_calling,
+    patiently,
+)
 from tests.support.lines import append_line
 from tests.support.processes import send_to_parent
 from tests.support.threads import BackgroundCall
@@ -36,7 +45,7 @@ EVENTS: Final = (
 REQUEST_POLL_SECONDS_MAX: Final = 0.2
 
 
-def open_journal(site: Site) -> Journal:
+def open_journal(site: ShopSite) -> Journal:
     return journal.open(
         site.location,
         mirror=site.mirror,
@@ -51,7 +60,7 @@ def open_journal(site: Site) -> Journal:
     )
 
 
-def work(site: Site, host: str, release: int, bug: str | None) -> None:
+def work(site: ShopSite, host: str, release: int, bug: str | None) -> None:
     """Run the shop, the read models, the ledger and the endpoints until SIGTERM."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     send_to_parent("started")
@@ -75,7 +84,7 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
         call.result()
 
 
-def consume_until_terminated(site: Site, j: Journal, release: int) -> None:
+def consume_until_terminated(site: ShopSite, j: Journal, release: int) -> None:
     def enter(new_block: Callable[[], contextlib.AbstractContextManager[Future[None]]]) -> Future[None]:
         return patiently(lambda: stack.enter_context(new_block()))
 
@@ -88,7 +97,7 @@ def consume_until_terminated(site: Site, j: Journal, release: int) -> None:
     ended.result()  # On a busy machine, a mail can outlast the block, and closing the journal would make it uncertain.
 
 
-def note_heartbeats(site: Site) -> None:
+def note_heartbeats(site: ShopSite) -> None:
     """Record when each successful heartbeat of this process was sent and answered."""
     heartbeat = import_postgres("owners").Heartbeat
     real = heartbeat.send

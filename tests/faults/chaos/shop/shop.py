@@ -12,9 +12,10 @@ from functools import partial
 from typing import Any, Final
 
 from journal import Committed, EffectFailedError, Intent, Journal, Reducer, Refused, Transaction
-from tests.faults.chaos.provider import DEBIT, DeclinedError
+from tests.faults.chaos.provider import DeclinedError
 from tests.faults.chaos.shop import ledger
-from tests.faults.chaos.shop.site import PassingError, Site
+from tests.faults.chaos.shop.conditions import DEBIT
+from tests.faults.chaos.shop.site import PassingError, ShopSite
 
 CURSOR: Final = "shop"
 CONCURRENCY: Final = 8
@@ -63,7 +64,7 @@ def approve_expense(tx: Transaction, name: str) -> None:
 
 
 class Shop:
-    def __init__(self, site: Site, journal: Journal) -> None:
+    def __init__(self, site: ShopSite, journal: Journal) -> None:
         self._site = site
         self._journal = journal
 

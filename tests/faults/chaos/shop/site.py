@@ -1,4 +1,4 @@
-"""What all processes of a campaign share: the timeouts, the log, and the way to the provider."""
+"""What all processes of the shop share: the timeouts, the log, and the way to the provider."""
 
 import os
 import random
@@ -6,12 +6,14 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 from journal import NotPerformed, Retry, RetryAfter, current_attempt
 from journal.errors import JournalBusyError, JournalClosedError, JournalUnavailableError
-from tests.faults.chaos.provider import DeclinedError, Request, ask
+from tests.faults.chaos.provider import DeclinedError, Request
+from tests.faults.chaos.site import Site
 from tests.support.lines import append_line
 from tests.support.threads import TIMEOUT_SECONDS
 
@@ -27,12 +29,8 @@ RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
 OUTAGE_ERRORS: Final = (JournalUnavailableError, JournalBusyError)
 
 
-class Site(NamedTuple):
-    """The journal, the provider, and the directory for the workers' own records, as one process sees them."""
-
-    location: str
-    provider_port: int
-    directory: Path
+@dataclass(frozen=True)
+class ShopSite(Site):
     is_long: bool  # See `Campaign`.
     only_concurrency: int = 0
 
@@ -59,12 +57,12 @@ class Site(NamedTuple):
             is_idempotent=is_idempotent,
             number=attempt.attempt,
         )
-        reply = ask(self.provider_port, request)
+        reply = self.provider.ask(request)
         if reply.outcome == "throttled":
             raise RetryAfter(RETRY_AFTER)
         if reply.outcome == "declined":
             raise DeclinedError("the customer has left")
-        if reply.outcome in ("refused", "too late"):
+        if reply.outcome in ("rejected", "too late"):
             raise NotPerformed(reply.outcome)
         if reply.outcome != "answered":
             raise TimeoutError("no response")
@@ -72,7 +70,7 @@ class Site(NamedTuple):
         return reply.receipt
 
     def look_up(self) -> str:
-        reply = ask(self.provider_port, Request("lookup", current_attempt().idempotency_key, os.getpid()))
+        reply = self.provider.ask(Request("lookup", current_attempt().idempotency_key, os.getpid()))
         if reply.outcome != "answered":
             raise TimeoutError("no response")
         if reply.receipt is None:
@@ -83,7 +81,7 @@ class Site(NamedTuple):
 class FileLogger:
     """Keeps the log events of all processes in one file."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ShopSite) -> None:
         self.path = site.directory / "events.jsonl"
 
     def info(self, event: str, **fields: Any) -> None:
@@ -109,7 +107,7 @@ def patiently(call: Callable[[], T], *other_errors: type[Exception]) -> T:
             time.sleep(0.2)
 
 
-def keep_calling(site: Site, call: Callable[[], None], is_stopping: threading.Event, pause_max: float) -> None:
+def keep_calling(site: ShopSite, call: Callable[[], None], is_stopping: threading.Event, pause_max: float) -> None:
     """Repeat a call until the worker stops, and log unexpected errors. Closing the journal ends the last call."""
     while not is_stopping.is_set():
         try:

@@ -9,6 +9,7 @@ import os
 import pathlib
 import random
 import time
+import uuid
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, Literal
 
@@ -17,8 +18,8 @@ import msgspec
 import journal
 from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Journal
 from journal.errors import EffectInFlightError, JournalBusyError
+from tests.faults.chaos.site import Site
 from tests.faults.crash.support.service import Acknowledgement, Key, key_of
-from tests.support.provider import FileProvider, message_id
 
 Kind = Literal["once", "idempotent"]
 
@@ -31,6 +32,11 @@ STREAMS: Final = 4
 SLOW_SHARE: Final = 0.1
 SLOW_SECONDS_MAX: Final = 0.2
 """The probability and maximum length of a delay before or after a delivery."""
+
+PROCESS_COUNTS: Final = {"worker": 2, "tasks": 2, "recoverer": 2, "reader": 2}
+
+NICENESS: Final = 10
+"""The workers saturate the CPU, so they run at low priority."""
 
 TASKS: Final = 8
 """The number of tasks in each async worker."""
@@ -69,42 +75,24 @@ class Lines:
                         yield msgspec.json.decode(line)
 
 
-class SoakWorkspace(msgspec.Struct, frozen=True):
-    """The directory that holds the journal, the provider's files and the recorded results."""
-
-    directory: str
-
-    @property
-    def root(self) -> pathlib.Path:
-        return pathlib.Path(self.directory)
-
-    @property
-    def path(self) -> pathlib.Path:
-        return self.root / "journal"
+class SoakSite(Site):
+    """The site, with the recorded result of each call."""
 
     def prepare(self) -> None:
-        (self.root / "notes").mkdir()
+        (self.directory / "notes").mkdir()
         self.open().close()
 
-    def end(self) -> None:
-        """Signal all processes to exit."""
-        (self.root / "over").touch()
-
     def should_exit(self) -> bool:
-        return (self.root / "over").exists()
+        return self.is_announced("campaign ended")
 
     def results(self, name: str) -> Lines:
-        return Lines(self.root / "notes" / f"{name}.jsonl")
+        return Lines(self.directory / "notes" / f"{name}.jsonl")
 
     def all_results(self) -> Iterator[Acknowledgement]:
         """Yield the results recorded by all processes except the readers."""
-        for path in (self.root / "notes").glob("*.jsonl"):
+        for path in (self.directory / "notes").glob("*.jsonl"):
             if not path.name.startswith("reader"):
                 yield from (msgspec.convert(line, Acknowledgement) for line in Lines(path).read())
-
-    @property
-    def provider(self) -> FileProvider[str]:
-        return FileProvider(self.root / "queryable", "queryable", message_id)
 
     def deliver(self, key: Key) -> str:
         random_delay()
@@ -115,10 +103,6 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
     def find(self, key: Key) -> str | None:
         return self.provider.find(repr(key))
 
-    def deliveries(self) -> dict[str, list[str]]:
-        provider = self.provider
-        return {key: provider.deliveries(key) for key in provider.known_keys()}
-
     def intents(self, committed: Committed) -> list[Intent]:
         key = key_of(committed)
         if committed.data.kind == "idempotent":
@@ -126,7 +110,7 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
         return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda: self.find(key))]
 
     def open(self) -> Journal:
-        return journal.open(self.path, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
+        return journal.open(self.location, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
 
 
 def random_delay() -> None:
@@ -135,14 +119,14 @@ def random_delay() -> None:
         time.sleep(random.uniform(0, SLOW_SECONDS_MAX))
 
 
-class Worker:
+class Caller:
     """Generates operations and records the results of one worker."""
 
-    def __init__(self, workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
-        self.workspace = workspace
+    def __init__(self, site: SoakSite, name: str, rng: random.Random) -> None:
+        self.site = site
         self.name = name
         self.rng = rng
-        self.results = workspace.results(name)
+        self.results = site.results(name)
         self.count = 0
         self.own: list[Committed] = []
 
@@ -166,39 +150,39 @@ class Worker:
         self.results.add(Acknowledgement(f"rejected: {type(error).__name__}", name))
 
 
-def work(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
+def work(site: SoakSite, name: str, rng: random.Random) -> None:
     """Append operations and run effects with the synchronous API."""
-    worker = Worker(workspace, name, rng)
-    with workspace.open() as j:
-        while not workspace.should_exit():
+    caller = Caller(site, name, rng)
+    with site.open() as j:
+        while not site.should_exit():
             match rng.choices(["append", "again", "mine", "other"], [6, 1, 5, 2])[0]:
                 case "append":
-                    stream, operation, op_id = worker.next_operation()
+                    stream, operation, op_id = caller.next_operation()
                     try:
                         committed = j.append(stream, operation, op_id=op_id)
                     except JournalBusyError as error:
-                        worker.record_rejection(op_id, error)
+                        caller.record_rejection(op_id, error)
                     else:
                         assert isinstance(committed, Committed)
-                        worker.record_append(committed)
-                case "again" if worker.own:
-                    before = rng.choice(worker.own)
+                        caller.record_append(committed)
+                case "again" if caller.own:
+                    before = rng.choice(caller.own)
                     with contextlib.suppress(JournalBusyError):  # The original append remains committed.
                         again = j.append(before.stream, before.data, op_id=before.op_id)
                         assert isinstance(again, Committed)
                         assert (again.position, again.repeated) == (before.position, True)
-                case "mine" if worker.own:
-                    settle(worker, j, worker.own[-1])
+                case "mine" if caller.own:
+                    settle(caller, j, caller.own[-1])
                 case "other":
                     # Another process may be running this effect.
                     for committed in j.read(after=max(0, j.head() - rng.randrange(1, 40)), limit=1):
-                        settle(worker, j, committed)
+                        settle(caller, j, committed)
                 case _:
                     pass
 
 
-def settle(worker: Worker, j: Journal, committed: Committed) -> None:
-    (intent,) = worker.workspace.intents(committed)
+def settle(caller: Caller, j: Journal, committed: Committed) -> None:
+    (intent,) = caller.site.intents(committed)
     try:
         if intent.reconcile is None:
             message = j.run_effect(intent.key, intent.run)
@@ -206,45 +190,45 @@ def settle(worker: Worker, j: Journal, committed: Committed) -> None:
             outcome = j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
             message = outcome.proof if isinstance(outcome, Accepted) else None
     except (JournalBusyError, EffectInFlightError, EffectUnresolvedError) as error:
-        worker.record_rejection("", error)
+        caller.record_rejection("", error)
     else:
-        worker.record_outcome(key_of(committed), message)
+        caller.record_outcome(key_of(committed), message)
 
 
-def work_in_tasks(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
+def work_in_tasks(site: SoakSite, name: str, rng: random.Random) -> None:
     """Append operations and run effects in asyncio tasks, cancelling some of the calls."""
 
     async def main() -> None:
-        opening = journal.open_async(workspace.path, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
+        opening = journal.open_async(site.location, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
         async with opening as a, asyncio.TaskGroup() as group:
             for number in range(TASKS):
-                group.create_task(run_task(Worker(workspace, f"{name}.{number}", rng), a))
+                group.create_task(run_task(Caller(site, f"{name}.{number}", rng), a))
 
     asyncio.run(main())
 
 
-async def run_task(worker: Worker, a: AsyncJournal) -> None:
-    workspace, rng = worker.workspace, worker.rng
-    while not workspace.should_exit():
-        stream, operation, op_id = worker.next_operation()
+async def run_task(caller: Caller, a: AsyncJournal) -> None:
+    site, rng = caller.site, caller.rng
+    while not site.should_exit():
+        stream, operation, op_id = caller.next_operation()
         try:
             committed = await a.append(stream, operation, op_id=op_id)
         except JournalBusyError as error:
-            worker.record_rejection(op_id, error)
+            caller.record_rejection(op_id, error)
             continue
         assert isinstance(committed, Committed)
-        worker.record_append(committed)
+        caller.record_append(committed)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(rng.choice([None, None, 0.002, 0.05])):
-                await settle_in_task(worker, a, committed)
+                await settle_in_task(caller, a, committed)
         async for other in a.read(after=max(0, await a.head() - rng.randrange(1, 40)), limit=1):
-            await settle_in_task(worker, a, other)
+            await settle_in_task(caller, a, other)
 
 
-async def settle_in_task(worker: Worker, a: AsyncJournal, committed: Committed) -> None:
+async def settle_in_task(caller: Caller, a: AsyncJournal, committed: Committed) -> None:
     """Run one effect, with either a plain function or a coroutine function as `run`."""
-    (intent,) = worker.workspace.intents(committed)
-    run = intent.run if worker.rng.random() < 0.5 else in_coroutine(intent.run)
+    (intent,) = caller.site.intents(committed)
+    run = intent.run if caller.rng.random() < 0.5 else in_coroutine(intent.run)
     try:
         if intent.reconcile is None:
             message = await a.run_effect(intent.key, run)
@@ -252,9 +236,9 @@ async def settle_in_task(worker: Worker, a: AsyncJournal, committed: Committed) 
             outcome = await a.effect(intent.key, run=run, reconcile=intent.reconcile)
             message = outcome.proof if isinstance(outcome, Accepted) else None
     except (JournalBusyError, EffectInFlightError, EffectUnresolvedError) as error:
-        worker.record_rejection("", error)
+        caller.record_rejection("", error)
     else:
-        worker.record_outcome(key_of(committed), message)
+        caller.record_outcome(key_of(committed), message)
 
 
 def in_coroutine(run: Callable[[], Any]) -> Callable[[], Awaitable[Any]]:
@@ -265,16 +249,16 @@ def in_coroutine(run: Callable[[], Any]) -> Callable[[], Awaitable[Any]]:
     return call
 
 
-def recover(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
+def recover(site: SoakSite, name: str, rng: random.Random) -> None:
     """Recover repeatedly from the shared saved cursor."""
-    results = workspace.results(name)
-    with workspace.open() as j:
-        while not workspace.should_exit():
+    results = site.results(name)
+    with site.open() as j:
+        while not site.should_exit():
             before = j.cursor(CURSOR)
             try:
                 settled = j.recover(
                     before,
-                    intents=workspace.intents,
+                    intents=site.intents,
                     on_uncertain="continue",
                     limit=rng.randrange(1, 500),
                     concurrency=rng.choice([1, 4]),
@@ -290,12 +274,12 @@ def recover(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
                 time.sleep(PAUSE_SECONDS)
 
 
-def follow(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
+def follow(site: SoakSite, name: str, rng: random.Random) -> None:
     """Record every position read, continuing from the previous process in the same slot."""
-    results = workspace.results(name.partition(" ")[0])
+    results = site.results(name.partition(" ")[0])
     after = max((position for (position,) in results.read()), default=0)
-    with workspace.open() as j:
-        while not workspace.should_exit():
+    with site.open() as j:
+        while not site.should_exit():
             page = [committed.position for committed in j.read(after=after, limit=rng.randrange(1, 200))]
             if page:
                 results.add(*([position] for position in page))  # A truncated list is invalid JSON; a number is not.
@@ -304,10 +288,11 @@ def follow(workspace: SoakWorkspace, name: str, rng: random.Random) -> None:
                 time.sleep(PAUSE_SECONDS)
 
 
-Role = Callable[[SoakWorkspace, str, random.Random], None]
+Role = Callable[[SoakSite, str, random.Random], None]
 ROLES: Final[dict[str, Role]] = {"worker": work, "tasks": work_in_tasks, "recoverer": recover, "reader": follow}
 
 
-def run_role(workspace: SoakWorkspace, role: str, name: str, seed: int) -> None:
-    random.seed(seed)
-    ROLES[role](workspace, name, random.Random(seed))
+def run_role(site: SoakSite, role: str, number: int) -> None:
+    os.nice(NICENESS)
+    name = f"{role}-{number} {uuid.uuid4().hex}"
+    ROLES[role](site, name, random.Random(random.getrandbits(64)))

@@ -1,17 +1,15 @@
-"""A short soak test. Use `python -m tests.faults.chaos.soak.campaign` for a long one."""
-
-import pathlib
+"""A short soak test."""
 
 import pytest
 
-from tests.faults.chaos.soak.campaign import soak
-from tests.support.processes import Processes
+from tests.faults.chaos.soak.campaign import run
+from tests.faults.chaos.supervisor import Supervisor
 
 SECONDS = 5
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_soak_loses_and_duplicates_nothing(processes: Processes, tmp_path: pathlib.Path) -> None:
+def test_soak_loses_and_duplicates_nothing(supervisor: Supervisor) -> None:
     """Eight processes append, recover and read while they are killed and suspended at random."""
-    soak(processes, tmp_path, SECONDS, seed=1)
+    run(supervisor, seconds=SECONDS)

@@ -6,18 +6,17 @@ It calls `recover` at startup. Then it either runs a consumer, or calls `recover
 import contextlib
 import itertools
 import json
-import os
 import signal
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 import journal
-from journal import Committed, Intent, Journal, NotPerformed
+from journal import Committed, Intent, Journal
 from journal.errors import CommitFailedError, JournalClosedError, JournalUnavailableError
+from tests.faults.chaos.site import Site
 from tests.support.lines import append_line, read_lines
 from tests.support.stubs import RecordingLogger
 
@@ -39,36 +38,32 @@ def requests_of(webhook: Webhook) -> list[str]:
     return [f"{webhook['delivery']} {action}" for action in ("archive", *builds, "notify")]
 
 
-def read_ledger(directory: Path) -> list[str]:
-    """Return the requests that the provider has received, in order. It does not ignore a repeated one."""
-    return (directory / "ledger").read_text().split("\n")[:-1]
-
-
 class Service:
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._crash_points = site.crash_points
         self._timeouts = itertools.cycle(TIMEOUTS)
-        self.is_stopping = False
+        self._is_stopping = False
 
-    def serve(self, location: str, slot: int, *, has_consumer: bool) -> None:
+    def serve(self, slot: int, *, has_consumer: bool) -> None:
         signal.signal(signal.SIGTERM, self._request_stop)
-        open_journal = partial(journal.open, location, grace=0.1, logger=RecordingLogger())
+        open_journal = partial(journal.open, self._site.location, grace=0.1, logger=RecordingLogger())
         # The journal closes first, so that it has to stop a running call of `recover`.
         with ThreadPoolExecutor() as threads, self._retry(open_journal) as j, contextlib.ExitStack() as stack:
             if has_consumer:
                 self._recover(j)
                 self._retry(lambda: stack.enter_context(j.consumer(CURSOR, intents=self._intents)))
             work = threads.submit(self._store_webhooks, j, slot, has_consumer=has_consumer)
-            while not self.is_stopping and not work.done():
+            while not self._is_stopping and not work.done():
                 wait([work], timeout=POLL_SECONDS)
         with contextlib.suppress(JournalClosedError):
             work.result()
 
     def _request_stop(self, _number: int, _frame: object) -> None:
-        self.is_stopping = True
+        self._is_stopping = True
 
     def _store_webhooks(self, j: Journal, slot: int, *, has_consumer: bool) -> None:
-        acknowledged = self._directory / f"acknowledged-{slot}"
+        acknowledged = self._site.directory / f"acknowledged-{slot}"
         number = slot + PROCESSES * len(read_lines(acknowledged))
         while True:
             if not has_consumer:
@@ -77,18 +72,18 @@ class Service:
             if webhook is None:
                 return
             self._retry(partial(j.append, "webhooks", webhook, op_id=webhook["delivery"]))
-            self._crash_point("after-append")
+            self._crash_points.reach("after-append")
             append_line(acknowledged, number)
-            self._crash_point("after-acknowledgement")
+            self._crash_points.reach("after-acknowledgement")
             number += PROCESSES
 
     def _receive(self, number: int) -> Webhook | None:
-        path = self._directory / f"webhook-{number}"
+        path = self._site.directory / f"webhook-{number}"
         while not path.exists():
-            if self.is_stopping:
+            if self._is_stopping or self._site.is_announced("campaign ended"):
                 return None
             time.sleep(POLL_SECONDS)
-        webhook: Webhook | None = json.loads(path.read_text())
+        webhook: Webhook = json.loads(path.read_text())
         return webhook
 
     def _retry(self, call: Callable[[], T]) -> T:
@@ -96,7 +91,7 @@ class Service:
             try:
                 return call()
             except (CommitFailedError, JournalUnavailableError):
-                if not (self._directory / "failover-started").exists():
+                if not self._site.is_announced("failover started"):
                     raise
                 time.sleep(POLL_SECONDS)
 
@@ -110,48 +105,27 @@ class Service:
             lambda: j.recover(CURSOR, intents=self._intents, start="beginning", max_sleep=90, timeout=timeout)
         )
         if settled.stopped:
-            append_line(self._directory / "stops", settled.stopped.reason)
+            self._site.counters.add(f"recover stopped: {settled.stopped.reason}")
         return settled
 
     def _intents(self, event: Committed) -> list[Intent]:
         return [
-            Intent(request, run=partial(self._send, request), reconcile=partial(self._look_up, request))
+            Intent(request, run=partial(self._send, request), reconcile=partial(self._site.provider.look_up, request))
             for request in requests_of(event.data)
         ]
 
     def _send(self, request: str) -> str:
-        self._crash_point("before-request")
-        with (self._directory / "ledger").open("a") as ledger:
-            ledger.write(f"{request}\n")
-        self._crash_point("after-request")
-        if self._take_fault("stop"):
-            os.kill(os.getpid(), signal.SIGTERM)
+        self._crash_points.reach("before-request")
+        receipt = self._site.provider.deliver(request)
+        self._crash_points.reach("after-request")
+        if self._crash_points.claim("stop"):
+            self._crash_points.signal_self(signal.SIGTERM)
             time.sleep(SLOW_REQUEST_SECONDS)
-        if self._take_fault("await-failover"):
-            while not (self._directory / "failover-ended").exists():
+        if self._crash_points.claim("await-failover"):
+            while not self._site.is_announced("failover ended"):
                 time.sleep(POLL_SECONDS)
-        return request
-
-    def _look_up(self, request: str) -> str:
-        if request not in read_ledger(self._directory):
-            raise NotPerformed("not in the ledger")
-        return request
-
-    def _crash_point(self, name: str) -> None:
-        if self._take_fault(name):
-            os.kill(os.getpid(), signal.SIGKILL)
-
-    def _take_fault(self, name: str) -> bool:
-        """Return whether the campaign has asked for a fault, and this process is the first to get there."""
-        try:
-            (self._directory / name).unlink()
-        except FileNotFoundError:
-            return False
-        return True
+        return receipt
 
 
-def main(directory: str, location: str, slot: int, consumers: int) -> bool:
-    """Return whether SIGTERM has stopped the service."""
-    service = Service(Path(directory))
-    service.serve(location, slot, has_consumer=slot < consumers)
-    return service.is_stopping
+def main(site: Site, slot: int, *, has_consumer: bool) -> None:
+    Service(site).serve(slot, has_consumer=has_consumer)

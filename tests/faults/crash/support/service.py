@@ -10,11 +10,13 @@ import msgspec
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed
+from journal._backends.lmdb import paths
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import Child
 from tests.support.provider import KINDS, FileProvider, Kind, message_id
 
 STREAM = "deliveries"
+JOURNAL_FILES = {paths.DATA_FILE, paths.LMDB_LOCK_FILE, paths.OWNERS_FILE, paths.WRITER_LOCK_FILE}
 Key = str | tuple[str | int, ...]
 ProviderFailure = Literal["rejects", "disconnects"]
 """An injected failure: the provider rejects the request, or delivers it and then drops the connection."""

@@ -2,17 +2,15 @@
 
 import random
 import time
-
-import pytest
+import uuid
+from functools import partial
 
 import journal
 from journal.errors import EffectPrunedError
+from tests.faults.chaos.supervisor import Summary, Supervisor
 from tests.faults.crash.support.service import Workspace, key_text
-from tests.support.processes import KILLED, Process, Processes, send_to_parent
+from tests.support.processes import send_to_parent
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-
-KILLS = 20
 KEYS = 60
 KILL_DELAY_SECONDS_MAX = 0.1
 
@@ -32,13 +30,12 @@ def settle(j: journal.Journal, workspace: Workspace, number: int) -> bool:
     return False
 
 
-def run_effects(workspace: Workspace, seed: int) -> None:
-    rng = random.Random(seed)
+def run_effects(workspace: Workspace) -> None:
     with journal.open(workspace.path) as j:
         send_to_parent("ready")
         while True:
-            number = rng.randrange(KEYS)
-            committed = j.append("s", number, op_id=f"{seed}-{j.head()}")
+            number = random.randrange(KEYS)
+            committed = j.append("s", number, op_id=uuid.uuid4().hex)
             workspace.acknowledge("append", committed.op_id, committed.position)
             settle(j, workspace, number)
 
@@ -77,26 +74,15 @@ def check(workspace: Workspace) -> list[bool]:
         return pruned
 
 
-@pytest.mark.parametrize("seed", [1])
-def test_random_kills_during_pruning_duplicate_no_effect(processes: Processes, workspace: Workspace, seed: int) -> None:
-    """Each key is delivered at most once, and every pruned key was delivered."""
-    print(f"{seed=}")
-    rng = random.Random(seed)
-    alive: dict[int, Process[None]] = {}
-    for _ in range(KILLS):
-        for slot in {0, 1, 2} - alive.keys():
-            if slot == 0:
-                alive[slot] = processes.start(prune, workspace)
-            else:
-                alive[slot] = processes.start(run_effects, workspace, rng.randrange(1 << 30))
-            alive[slot].receive()
-        victim = alive.pop(rng.randrange(3))
-        assert not victim.exits_within(rng.uniform(0, KILL_DELAY_SECONDS_MAX)), victim.value()
-        assert victim.kill() == KILLED
-    for survivor in alive.values():
-        assert survivor.kill() == KILLED
+def run(supervisor: Supervisor, *, kills: int) -> Summary:
+    """Kill workers that prune effects and run them again."""
+    workspace = Workspace(str(supervisor.directory))
+    for program in (prune, run_effects, run_effects):
+        supervisor.start(partial(program, workspace), ready_share=1)
+    supervisor.kill_at_random(kills=kills, pause_seconds_max=KILL_DELAY_SECONDS_MAX)
+    supervisor.kill_all()
 
-    pruned = processes.run(check, workspace)
-
+    pruned = supervisor.processes.run(check, workspace)
     assert pruned[KEYS]
-    assert processes.run(check, workspace) == pruned
+    assert supervisor.processes.run(check, workspace) == pruned
+    return {**supervisor.counts(), "pruned keys": sum(pruned)}
