@@ -34,14 +34,14 @@ def main() -> None:
         if (error.name or "").partition(".")[0] not in _EXTRA:
             raise
         print(
-            f"journal: the command line needs {error.name}, which is not installed; "
-            "in your clone of effect-journal, run: pip install '.[cli]'",
+            f"journal: the command line needs {error.name}, which is not installed. "
+            "In your clone of effect-journal, run: pip install '.[cli]'",
             file=sys.stderr,
         )
         sys.exit(EXIT_USAGE)
     if "" in sys.argv[1:]:
         # An empty path would mean the current directory.
-        print("journal: an argument is empty; check for an unset shell variable", file=sys.stderr)
+        print("journal: an argument is empty. Check for an unset shell variable.", file=sys.stderr)
         sys.exit(EXIT_USAGE)
     try:
         try:
@@ -51,7 +51,7 @@ def main() -> None:
     except OSError as error:  # The commands handle errors from the journal's own files.
         if not processes.is_broken_pipe(error):
             print(
-                f"journal: cannot write output: {error}; any changes to the journal remain committed", file=sys.stderr
+                f"journal: cannot write output: {error}. Any changes to the journal remain committed.", file=sys.stderr
             )
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes again at exit.
         sys.exit(EXIT_USAGE)

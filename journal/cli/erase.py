@@ -21,8 +21,8 @@ def erase(
 ) -> None:
     """Permanently remove the content of a stream or an effect.
 
-    Use it to delete personal data. IDs and keys remain, so nothing runs again. Asks for confirmation on a terminal.
-    Run `journal store vacuum` afterwards to remove the old bytes from the disk.
+    Use it to delete personal data. The IDs and keys are kept to prevent effects from running again. Asks for
+    confirmation on a terminal. Run `journal store vacuum` afterwards to remove the old bytes from the disk.
     """
     if (stream is None) == (effect is None):
         common.fail("pass exactly one of --stream and --effect")
@@ -32,4 +32,4 @@ def erase(
             count = admin.erase_stream(common.parse_name(stream), actor=actor, reason=reason)
         else:
             count = admin.erase_effect(common.parse_key(effect or ""), actor=actor, reason=reason)
-    common.print_report(f"records erased: {count:,}; now run `journal store vacuum`", as_json, erased=count)
+    common.print_report(f"records erased: {count:,}. Now run `journal store vacuum`.", as_json, erased=count)

@@ -14,7 +14,7 @@ def pause(
     log: change_options.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Stop a consumer's effects from starting. Running ones finish."""
+    """Stop a consumer from starting effects. Effects that are already running will finish."""
     name = common.parse_name(name)
     with change_options.open_admin(path, log) as admin:
         changed = admin.pause(name, actor=actor, reason=reason)

@@ -44,7 +44,7 @@ class Guard:
             raise TypeError(f"allowed_hosts must be a list, such as [{hosts!r}]")
         for host in hosts:
             if not re.fullmatch(r"[\w.-]+|(\w*:){2,}[\w.]*", host):
-                raise ValueError(f"invalid host {host!r}; pass a name or address without a scheme, port or wildcard")
+                raise ValueError(f"invalid host {host!r}. Pass a name or address without a scheme, port or wildcard.")
         self._app, self._authorize = app, authorize
         self._hosts = {url_host(host).lower() for host in hosts}
 
@@ -72,15 +72,15 @@ class Guard:
             raise HTTPException(400, f"The host {host!r} is not allowed. Add it with --allow-host or allowed_hosts.")
         if request.method not in ("GET", "HEAD") and not _is_same_origin(request, host):
             raise HTTPException(403, "The request did not come from a page of this site.")
-        answer = await run_in_threadpool(self._authorize, request)
-        answer = await answer if inspect.isawaitable(answer) else answer
-        if isinstance(answer, Response):
-            return answer
-        if not answer:
+        verdict = await run_in_threadpool(self._authorize, request)
+        verdict = await verdict if inspect.isawaitable(verdict) else verdict
+        if isinstance(verdict, Response):
+            return verdict
+        if not verdict:
             raise HTTPException(403, "You are not authorized to make this request.")
-        if not isinstance(answer, str):
-            raise TypeError(f"authorize must return the operator's name, a Response or None, not {answer!r}")
-        request.scope["journal.actor"] = answer
+        if not isinstance(verdict, str):
+            raise TypeError(f"authorize must return the operator's name, a Response or None, not {verdict!r}")
+        request.scope["journal.actor"] = verdict
         return self._app
 
 
