@@ -15,7 +15,7 @@ _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.M
 _SHARED_SECTION = re.compile(rf"^## Shared options\n.*?{_END}", re.DOTALL | re.MULTILINE)
 _SHARED_OPTIONS = {"--actor", "--log", "--reason"}
 # The wording in commands without `--dry-run`, which the shared description also covers.
-_REQUIRED_REASON = "- `--reason TEXT`: Why you make this change. Required."
+_REQUIRED_REASON = "- `--reason TEXT`: Why you are making this change. Required."
 
 
 def walk(group: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -371,7 +371,7 @@ def test_compact_warns_about_an_invalidated_cursor(path: Path) -> None:
     result = run("store", "compact", path, "orders", "--through", 1, "--past-cursor", "the reader's")
 
     assert result.exit_code == 0
-    assert "saved cursor the reader's is no longer usable; move it to 1 or later" in result.stderr
+    assert "saved cursor the reader's is no longer usable. Move it to 1 or later" in result.stderr
 
 
 def test_new_volume_is_reported_as_having_no_journal(tmp_path: Path) -> None:
@@ -379,7 +379,7 @@ def test_new_volume_is_reported_as_having_no_journal(tmp_path: Path) -> None:
 
     result = run("store", "stats", tmp_path)
 
-    assert result.stderr == f"journal: no journal found at {tmp_path}; pass the directory that your service opens\n"
+    assert result.stderr == f"journal: no journal found at {tmp_path}. Pass the directory that your service opens.\n"
 
 
 @pytest.mark.parametrize("command", ["stats", "verify"])
@@ -393,7 +393,7 @@ def test_missing_journal_is_reported_and_not_created(tmp_path: Path, command: st
 
     assert (result.exit_code, result.stderr) == (
         2,
-        f"journal: no journal found at {directory}; pass the directory that your service opens\n",
+        f"journal: no journal found at {directory}. Pass the directory that your service opens.\n",
     )
     assert list(tmp_path.rglob("*")) == [directory] * exists
 

@@ -35,7 +35,7 @@ def test_invalid_line_is_reported_with_its_number(tmp_path: Path, line: bytes) -
     assert "line 3: " in result.stderr
 
 
-@pytest.mark.parametrize("option, message", [("--input", "no deliveries"), ("--keep", "pass a new directory")])
+@pytest.mark.parametrize("option, message", [("--input", "no deliveries"), ("--keep", "Pass a new directory")])
 def test_empty_file_is_rejected(tmp_path: Path, option: str, message: str) -> None:
     (tmp_path / "empty").touch()
 

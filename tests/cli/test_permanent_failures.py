@@ -55,7 +55,7 @@ def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Pat
         applied = shop.admin.resolve_all([effect.record.position], "as-found", actor="ann", reason="r")
 
         assert (result.exit_code, applied) == (1, Applied(changed=0, skipped=1))
-        assert "resolve it alone" in result.stderr
+        assert "resolved on its own" in result.stderr
         assert shop.admin.attention() == [effect]
 
 

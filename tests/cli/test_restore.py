@@ -293,7 +293,7 @@ def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progr
     if progress != "done":
         assert ("resend", "1") in losses("current_position")
         assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
-        assert "only if it is listed as a lost answer" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
+        assert "only if it is listed as a lost resolution" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
         if ("answer",) in losses():
             assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
             assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
@@ -390,7 +390,7 @@ def test_list_of_log_files_is_read(live: Journal, start: list[str], monkeypatch:
 def test_list_of_files_after_log_instead_of_logs_confirms_nothing() -> None:
     result = run(*CONFIRM, "--log", "first.log", LOG)
 
-    assert (result.exit_code, "put --logs before" in result.stderr, is_confirmed()) == (2, True, False)
+    assert (result.exit_code, "Put --logs before" in result.stderr, is_confirmed()) == (2, True, False)
 
 
 @pytest.mark.slow
@@ -433,7 +433,7 @@ def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:
 def test_confirmation_does_not_repeat_the_preparations() -> None:
     window, result = run(*CONFIRM, "--logs", LOG).output.splitlines()
 
-    assert "costs a lookup" in window
+    assert "looked up before it runs" in window
     assert result == "the restore is confirmed"
 
 
@@ -697,7 +697,7 @@ def test_line_quoted_in_an_id_names_no_effect(live: Journal, intent: str) -> Non
 @pytest.mark.usefixtures("intent")
 def test_later_calls_add_logs_and_change_the_window() -> None:
     Path("old.gz").write_bytes(gzip.compress(LOG.read_bytes()))
-    assert "costs a lookup" in run(*CONFIRM, "--without-logs").stdout
+    assert "looked up before it runs" in run(*CONFIRM, "--without-logs").stdout
     assert isinstance(call("a", reconcile=lambda: "found"), journal.Uncertain)
 
     run_json(*CONFIRM, "--trust-lookups")

@@ -20,7 +20,7 @@ def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
     assert run_json("log", tmp_path, "--stream", "ann", "--last", 9) == expected
     assert run_json("log", tmp_path, "--stream", "ann") == expected
     assert "no stream has the name" in run("log", tmp_path, "--stream", "eve").output
-    assert "add --stream" in run("log", tmp_path, "--last", 1).output
+    assert "Add --stream" in run("log", tmp_path, "--last", 1).output
 
 
 @pytest.mark.slow

@@ -118,7 +118,7 @@ def test_answer_warns_that_another_event_can_send_the_effect(new_journal_locatio
         j.append("wages", 1, op_id="second")
         j.recover("wages", intents=intents)
 
-    assert "until you retry its event, or another event or call uses its key" in answer.stderr
+    assert "until you retry its event, or another event or a direct call uses its key" in answer.stderr
     assert sent == ["second"]
 
 

@@ -1,4 +1,4 @@
-"""Whether an effect will be sent after an operator's answer. The commands and the pages both show these words.
+"""Whether an effect will be sent after an operator resolves it. The commands and the pages both show these words.
 
 This describes what `resolutions.tell_consumer` does, so it must change with it.
 """
@@ -21,20 +21,20 @@ from journal.values.admin import EffectDetail
 
 CORRECTION_WARNING: Final = "If a later effect has the old result in its key, that effect can run again."
 LATER_EVENTS_WARNING: Final = "Check that no later event of its stream, such as a cancellation, has made it obsolete."
-_SHARED_KEY: Final = "another event or call uses its key"
-_DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it then happens twice."
-_LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it then happens twice."
+_SHARED_KEY: Final = "another event or a direct call uses its key"
+_DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
+_LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it will happen twice."
 
 
 class Consequence(msgspec.Struct, frozen=True):
-    """What follows an answer. `is_sent` means that the effect needs no further request to be sent."""
+    """What follows a resolution. `is_sent` means that the effect needs no further request to be sent."""
 
     text: str
     is_sent: bool = False
 
 
 class Forecast:
-    """Describes the answers on one page or in one command, which may cover thousands of effects."""
+    """Describes the resolutions on one page or in one command, which may cover thousands of effects."""
 
     def __init__(self, store: _store.Store, indexes: cursor_actions.Indexes) -> None:
         self._store = store
@@ -75,7 +75,7 @@ class Forecast:
         retries = self._failed_retries[event.consumer]
         if retries and (failed := retries.before(event.position, stream, is_unread=event.state == "unread")):
             return True, f"once the failed retry at position {failed} has run or is dismissed"
-        return True, "by its consumer, now or when that next runs"
+        return True, "by its consumer, now or when the consumer next runs"
 
     def _read_failed_retries(self, name: str) -> FailedRetries | None:
         row = read_row(self._store, name)

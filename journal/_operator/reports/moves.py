@@ -11,7 +11,7 @@ from journal.values.admin import CursorMove, StreamChange
 def parse_position(text: str) -> int:
     """Parse a position that an operator has typed."""
     if not text.isdecimal():
-        raise ValueError(f"{text!r} is not a position; use a whole number, such as 42")
+        raise ValueError(f"{text!r} is not a position. Use a whole number, such as 42.")
     return int(text)
 
 
@@ -21,7 +21,7 @@ def parse_target(text: str) -> int | Literal["end"]:
 
 
 def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order: bool = False) -> str:
-    """Describe what giving up or resending a stream would do."""
+    """Describe what dismissing or resending a stream would do."""
     overtaken = (
         f"The consumer has already handled {format_count(change.handled_later, 'later event')} of the stream, "
         "fully or in part. A resend would run out of order, and could undo a cancellation, for example."
@@ -30,16 +30,16 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
         return f"{overtaken} Unless you allow that, {format_count(change.left, 'event')} won't be resent."
 
     events = format_count(change.events, "event")
-    text = f"This gives up {events} of the stream. You can resend them until they are deleted."
+    text = f"This dismisses {events} of the stream. You can resend them until they are deleted."
     if is_resend:
         text = (
-            f"This resends {events} of the stream, in order. That covers all skipped, dismissed and refused ones, "
-            "even if they were dealt with in another way."
+            f"This resends {events} of the stream, in order. That covers every skipped, dismissed or permanently "
+            "failed event, even if you have dealt with it in another way."
         )
     if change.handled_later:
         text += f" {overtaken}"
     if change.in_doubt:
-        text += f" A call may have happened for {format_count(change.in_doubt, 'event')}."
+        text += f" An effect may have happened for {format_count(change.in_doubt, 'event')}."
     if change.left:
         text += f" Without force, that leaves out {format_count(change.left, 'event')}."
     return text

@@ -11,7 +11,8 @@ function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
   const kept = fresh.hidden ? "form[data-edited]" : "form";
   if (region.querySelector(kept)) {
-    // Even an empty form keeps its position: the operator may have checked with the provider before a new attempt.
+    // Don't refresh a form, even an empty one. The operator may have checked with the provider just before a
+    // consumer made a new attempt. With the new position, the form would record that outcome for the wrong attempt.
     region.querySelector(".stale").hidden = region.dataset.position === fresh.dataset.position;
     return;
   }

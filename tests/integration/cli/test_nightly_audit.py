@@ -242,5 +242,5 @@ def test_command_without_the_log_option_opens_journal_log(postgres_url: str, log
     journal.open(postgres_url).close()
     logs.rmdir()
 
-    assert "set JOURNAL_LOG" in command("store", *line.format(postgres_url).split(), status=2)
+    assert "Set JOURNAL_LOG" in command("store", *line.format(postgres_url).split(), status=2)
     command("store", "stats", postgres_url)

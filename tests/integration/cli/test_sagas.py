@@ -75,7 +75,7 @@ def test_notice_of_ten_handled_failures_says_how_it_ends(agency: Agency) -> None
 
     assert status.exit_code == 1
     assert "ends when a call succeeds" in " ".join(status.stdout.split())
-    assert "ends when a call succeeds" in page(agency, "/")
+    assert "ends when an effect succeeds" in page(agency, "/")
 
 
 def test_printed_commands_finish_a_saga_whose_compensation_was_done_by_hand(agency: Agency) -> None:

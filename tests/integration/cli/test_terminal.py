@@ -337,7 +337,7 @@ def test_effects_prints_pages_only_on_a_terminal(terminal: Terminal, path: Path)
         for number in range(100):
             j.effect(("it's mail", number), run=lambda: "ok")
 
-    first, _, options = terminal.run("effects", path).partition("continue with ")
+    first, _, options = terminal.run("effects", path).partition("Continue with ")
     second = terminal.run("effects", path, *shlex.split(options))
 
     assert first.count("accepted") == 50

@@ -22,7 +22,7 @@ def check_reports(path: Path, *, notice: str, gauges: set[str]) -> None:
 
     assert raised == gauges
     assert status.exit_code == (1 if gauges else 0)
-    assert ("No effect needs attention" in page) == (not gauges)
+    assert ("No action required." in page) == (not gauges)
     assert notice in status.stdout
     assert notice in page
 

@@ -352,7 +352,9 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
         record_outcome(page, "It happened", "null")
 
         page.goto(f"{client.base_url}consumer?name=buy")
-        page.locator("#refused .row", has_text="HTTP 401").get_by_role("link", name="with this cause").click()
+        page.locator("#permanent-failures .row", has_text="HTTP 401").get_by_role(
+            "link", name="with this cause"
+        ).click()
         resend_all(page)
         expect(page.get_by_role("status")).to_contain_text("Resolved 20 effects.")
 

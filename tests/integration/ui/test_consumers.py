@@ -57,7 +57,7 @@ def test_refused_address_is_skipped_and_runs_once_it_is_fixed(page: Page, tmp_pa
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
 
         receipts.refused.clear()
-        submit(page, "Run event", "tries the skipped event")
+        submit(page, "Run event", "will try the skipped event")
         wait_until(lambda: not status_of(j).skipped)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
 
@@ -85,7 +85,7 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
         expect(page.locator("#records")).to_contain_text("Delayed until")
         expect(page.locator("#heading .badge")).to_have_text("delayed")
         page.get_by_label("Retry now").check()
-        submit(page, "Apply", "tries again")
+        submit(page, "Apply", "will try again")
         assert j.recover("receipts", intents=lambda _: [mail]).ran == 1
 
 
@@ -100,17 +100,17 @@ def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest
 
         page.goto(f"{client.base_url}consumers")
         page.get_by_role("link", name="payouts").click()
-        page.locator(".card", has_text="1 refused call").get_by_role("link", name="pay").click()
+        page.locator(".card", has_text="1 permanent failure").get_by_role("link", name="pay").click()
         page.get_by_label("It did not happen: record only").check()
         submit(page, "Record outcome", "not performed")
         expect(page.locator("#heading")).to_contain_text("the same idempotency key")
         assert payouts.recover() == []
 
         page.get_by_role("link", name="run the skipped event").click()
-        submit(page, "Run event", "tries the skipped event")
+        submit(page, "Run event", "will try the skipped event")
         assert payouts.recover() == ["pay ann", "mail ann"]
         assert payouts.recover() == []
-        expect(page.locator("#refused, #skipped")).to_have_count(0)
+        expect(page.locator("#permanent-failures, #skipped")).to_have_count(0)
 
 
 @pytest.mark.needs("chromium")
@@ -126,23 +126,23 @@ def test_refusals_are_dismissed_and_resent_alone_and_as_a_group(
         payouts.closed.clear()
 
         page.goto(str(client.base_url))
-        page.get_by_role("link", name="4 refused calls").click()
-        page.locator("#refused").get_by_role("link", name="s1").click()
+        page.get_by_role("link", name="4 permanent failures").click()
+        page.locator("#permanent-failures").get_by_role("link", name="s1").click()
         submit(page, "Dismiss event", "was dismissed")
 
-        page.locator("#refused").get_by_role("link", name="s2").click()
+        page.locator("#permanent-failures").get_by_role("link", name="s2").click()
         page.get_by_label("It did not happen: resend").check()
         submit(page, "Record outcome", "queued")
         assert payouts.recover() == ["pay s2", "mail s2"]
 
         page.goto(f"{client.base_url}consumers")
-        page.get_by_role("link", name="2 refused calls").click()
-        page.get_by_role("link", name="Resend the calls with this cause").click()
+        page.get_by_role("link", name="2 permanent failures").click()
+        page.get_by_role("link", name="Resend the effects with this cause").click()
         page.get_by_role("checkbox").first.check()
         submit(page, "Send selected again", "2 effects")
         assert payouts.recover() == ["pay s4", "mail s4", "pay s3", "mail s3"]
         assert payouts.recover() == []
-        assert "refused call" not in client.get("").text
+        assert "permanent failure" not in client.get("").text
 
 
 @pytest.mark.needs("chromium")
@@ -158,13 +158,13 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 1
 
         page.goto(str(client.base_url))
-        expect(page.get_by_role("main")).not_to_contain_text("No effect needs attention")
+        expect(page.get_by_role("main")).not_to_contain_text("No action required.")
         expect(page.locator("#navigation .count")).to_have_text("1 to review")
         page.get_by_role("link", name="Run or dismiss").click()
-        expect(page.locator("#skipped")).to_contain_text("Needs an operator")
+        expect(page.locator("#skipped")).to_contain_text("Action required")
         submit(page, "Dismiss event", "was dismissed")
 
-        assert "No effect needs attention" in client.get("").text
+        assert "No action required." in client.get("").text
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 0
         assert registry.get_sample_value("journal_consumer_refused_calls", {"path": j.path, "cursor": "payouts"}) == 0
 
@@ -262,7 +262,7 @@ def test_cursor_of_recover_offers_a_skip_and_promises_no_retry(page: Page, tmp_p
         expect(page.get_by_label("Retry now")).to_have_count(0)
         page.get_by_label("Skip the event").check()
         submit(page, "Apply", "was skipped")
-        submit(page, "Run event", "The next call of recover() tries")
+        submit(page, "Run event", "The next call of recover() will try")
         expect(page.locator("#skipped .badge")).to_have_text("pending")
     receipts.recover()
     assert receipts.done == [*SHIPPED]
@@ -325,7 +325,7 @@ def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
         text = client.get("consumer", params={"name": "payouts"}).text
 
         assert text.count(f"Not attempted: it waits for the failed retry at position {ann.position}.") == 2
-        assert "releases the retries that wait for it" in text
+        assert "unblocks the retries" in text
 
 
 @pytest.mark.needs("chromium")
@@ -343,8 +343,8 @@ def test_overview_reports_a_run_of_refusals_and_an_old_skip(page: Page, tmp_path
         clock.advance(7 * 86_400)
 
         page.goto(str(client.base_url))
-        expect(page.locator("#attention")).to_contain_text("The last ten calls of mail were refused")
-        expect(page.locator("#attention")).not_to_contain_text("No effect needs attention")
+        expect(page.locator("#attention")).to_contain_text("The last ten effects of mail failed permanently")
+        expect(page.locator("#attention")).not_to_contain_text("No action required.")
         page.locator(".notice", has_text="skipped for a week").get_by_role("link").click()
         expect(page.locator("#history")).to_contain_text("ana: later")
 
@@ -387,7 +387,7 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(pag
             expect(page.locator(".waiting-events")).to_contain_text("1 event behind it")
             page.locator(".waiting-events").get_by_role("link", name="Actions").click()
             page.get_by_label("Retry now").check()
-            submit(page, "Apply", "tries again")
+            submit(page, "Apply", "will try again")
             wait_until(lambda: tenants.status().reason == "uncertain", is_expensive=True)
             tenants.check_flowing()
             del tenants.errors["ann"]
@@ -403,15 +403,15 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(pag
             page.get_by_label("Stream", exact=True).fill("bob")
             page.get_by_role("button", name="Find the stream").click()
             expect(page.locator(".waiting-events")).to_contain_text("bob-1")
-            page.get_by_role("link", name="Give up its waiting events").click()
-            expect(page.locator("#preview")).to_contain_text("gives up 2 events")
-            submit(page, "Give up the waiting events", "Gave up 2 events")
+            page.get_by_role("link", name="Dismiss its waiting events").click()
+            expect(page.locator("#preview")).to_contain_text("dismisses 2 events")
+            submit(page, "Dismiss the waiting events", "Dismissed 2 events")
             tenants.wait_for(blocked=998)
             tenants.check_flowing()
 
             del tenants.errors["bob"]
-            page.get_by_role("link", name="Resend its given-up events").click()
-            submit(page, "Resend the given-up events", "Queued 2 events")
+            page.get_by_role("link", name="Resend its skipped").click()
+            submit(page, "Resend the events", "Queued 2 events")
             wait_until(lambda: "bob-2" in tenants.sent)
             tenants.check_flowing()
 
@@ -432,7 +432,7 @@ def test_cancelled_order_is_resent_only_if_the_operator_allows_it(page: Page, tm
         tenants.append("ann-cancel")
         tenants.recover()
         page.get_by_label("Reason").fill("ticket 47")
-        page.get_by_role("button", name="Resend the given-up events").click()
+        page.get_by_role("button", name="Resend the events").click()
         expect(page.locator(".form-error")).to_contain_text("Nothing was resent")
         tenants.recover()
         assert tenants.sent == ["ann-cancel"]
@@ -440,7 +440,7 @@ def test_cancelled_order_is_resent_only_if_the_operator_allows_it(page: Page, tm
         page.reload()
         expect(page.locator("#preview")).to_contain_text("already handled 1 later event")
         page.get_by_label("Resend out of order").check()
-        submit(page, "Resend the given-up events", "Queued 1 event")
+        submit(page, "Resend the events", "Queued 1 event")
         tenants.recover()
         assert tenants.sent == ["ann-cancel", "ann-order"]
 

@@ -31,20 +31,20 @@ def test_refused_payment_is_on_the_overview_of_thirty_consumers(
         add_healthy_consumers(j, 29)
 
         page.goto(str(client.base_url))
-        expect(page.get_by_role("main")).not_to_contain_text("No effect needs attention")
+        expect(page.get_by_role("main")).not_to_contain_text("No action required.")
         expect(page.locator(".card", has_text="healthy-00").locator(".row").first).to_contain_text("payouts")
-        refusals = page.locator(".card", has_text="Refused calls")
+        refusals = page.locator(".card", has_text="Permanent failures")
         expect(refusals).to_be_in_viewport()
         expect(refusals).to_contain_text("AccountClosedError: ann")
         refusals.get_by_role("link", name='"pay"').click()
         expect(page.locator("#heading .badge")).to_have_text("refused")
 
         page.locator("#navigation").get_by_role("link", name="Effects").click()
-        page.get_by_role("link", name="Refused 1").click()
+        page.get_by_role("link", name="Permanent failures 1").click()
         expect(page.get_by_role("table")).to_contain_text("AccountClosedError: ann")
 
         Admin(j).dismiss_event("payouts", event.position, actor="ana", reason="paid by hand")
-        assert "No effect needs attention" in client.get("").text
+        assert "No action required." in client.get("").text
 
 
 def test_troubled_consumer_is_on_the_first_page_whatever_its_name(tmp_path: Path) -> None:

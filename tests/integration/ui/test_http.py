@@ -37,7 +37,7 @@ def check_pages_and_actions(orders: Journal) -> None:
             event = orders.history(LOST_KEY)[-1]
             assert (event.phase, event.reason) == (phase, "ticket 12 (by ana)")
         assert orders.result(LOST_KEY) == "message-2"
-        assert "Nothing to check" in client.get("effects").text
+        assert "No uncertain effects" in client.get("effects").text
 
         Admin(orders).erase_effect(LOST_KEY, actor="ana", reason="requested")
         assert "message-2" not in client.get(LOST).text

@@ -169,7 +169,7 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
         j.confirm_restored(without_logs=True)
         for to in ("ann", "ben", "cat"):
             j.effect(("mail", to), run=lambda: "sent again", reconcile=partial(str, f"<b>{to}"))
-        assert "new effects look up first" in client.get("").text
+        assert "looked up before it runs" in client.get("").text
 
         first = Admin(j).attention()[0].record.key
         one = Form(client, f"effect?key={json.dumps(first)}", action="as-found")

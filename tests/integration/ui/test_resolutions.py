@@ -143,9 +143,9 @@ def test_answer_for_a_failed_retry_counts_those_that_wait(location: Path | str) 
     with journal.open(location) as j:
         key = Payouts(j).fail_retries("ann", "bob", "cy").effect_key("pay")
 
-    assert "holds up 2 queued events" in run(*answer_command(location, key, "accepted")).stderr
+    assert "blocks 2 queued events" in run(*answer_command(location, key, "accepted")).stderr
     with journal.open(location) as j, mounted(j) as client:
-        assert "holds up 2 queued events" in client.get("effect", params={"key": json.dumps(key)}).text
+        assert "blocks 2 queued events" in client.get("effect", params={"key": json.dumps(key)}).text
 
 
 @dataclass

@@ -76,7 +76,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
         row = page.locator(".row", has_text="receipts")
         expect(row).to_contain_text(re.compile(r"stuck.*TimeoutError: no answer.*Lag \d", re.DOTALL))
         row.get_by_role("link", name="order-1", exact=True).click()
-        expect(page.locator("#events")).to_contain_text("Consumer receipts waits at this event")
+        expect(page.locator("#events")).to_contain_text("Consumer receipts is blocked at this event")
         expect(page.locator(".payload")).to_have_text('"bob@example.org"')
         _, event, _ = j.read("orders")
         stored_at = datetime.fromtimestamp(event.at // 10**9, UTC)
