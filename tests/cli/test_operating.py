@@ -35,7 +35,7 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     invoices.recover()
     assert invoices.charges == []
 
-    assert "happens twice" in command(resend).stderr
+    assert "will happen twice" in command(resend).stderr
     invoices.recover()
     assert invoices.charges == ["in-1", "in-2"]
     assert "no uncertain effect matches" in command(resend, 1).stderr

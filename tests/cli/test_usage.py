@@ -79,9 +79,9 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(
     "line, advice",
     [
-        ("audit --since 1h", "follow `journal audit` with one of: logs"),
-        ("audit PATH service.log", "follow `journal audit` with one of: logs"),
-        ("store", "follow `journal store` with one of: backup, restore"),
+        ("audit --since 1h", "Follow `journal audit` with one of: logs"),
+        ("audit PATH service.log", "Follow `journal audit` with one of: logs"),
+        ("store", "Follow `journal store` with one of: backup, restore"),
     ],
 )
 def test_incomplete_command_fails_and_names_the_right_one(path: Path, line: str, advice: str) -> None:
