@@ -245,10 +245,9 @@ def _record_uncertain(lookup: _Lookup) -> Steps[State | None]:
     call = progress.call
     cause = None
     reason = None
+    is_idempotent = call.options.guarantee is IDEMPOTENT
     # `attempt` may be a `RELEASED` record whose commit failed, so the history starts at `last_seen`.
-    if call.options.guarantee is IDEMPOTENT and (
-        yield from Read(partial(had_permanent_failure, state=progress.last_seen))
-    ):
+    if is_idempotent and (yield from Read(partial(had_permanent_failure, state=progress.last_seen))):
         reason = ledger.PERMANENT_FAILURE
         cause = attempt.record.error
     outcome = follow(attempt, UNCERTAIN, call.ctx.now(), VIA_RECONCILE, reason=reason, error=cause)

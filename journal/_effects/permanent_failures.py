@@ -24,9 +24,8 @@ def is_logged_as_unconfirmed(call: EffectCall) -> bool:
 
 def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
     """Return whether the permanent failure in the old logs may have followed an attempt that succeeded."""
-    if (
-        call.logged is None or call.options.guarantee is not IDEMPOTENT
-    ):  # Other effects are not repeated while in doubt.
+    # Other effects are not repeated while in doubt.
+    if call.logged is None or call.options.guarantee is not IDEMPOTENT:
         return False
     return call.logged.is_failure_in_doubt or ledger.is_open(state)
 
