@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from journal._backends import gaps
-from journal._commands.execution import CommandCall
+from journal._commands.execution import _CommandAttempt
 from journal._consumers.concurrent import attempts
 from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import Feed
@@ -110,18 +110,19 @@ EFFECT_BUGS: Final = {
 }
 
 
-def _ignore_loaded_streams(real: Any, call: CommandCall, request_with: Any, write: Write) -> Any:
-    guards = {key: position for key, position in write.guards.items() if not key.startswith(STREAMS)}
-    return real(call, request_with, Write(guards, write.records))
+def _ignore_loaded_streams(real: Any, attempt: _CommandAttempt, request_with: Any, positions: list[int]) -> Any:
+    attempt._guards = {key: position for key, position in attempt._guards.items() if not key.startswith(STREAMS)}
+    attempt._loaded.clear()
+    return real(attempt, request_with, positions)
 
 
-def _omit_key(real: Any, call: CommandCall, request_with: Any, write: Write) -> Any:
-    return real(call, request_with, Write(write.guards))
+def _omit_key(real: Any, attempt: _CommandAttempt, request_with: Any, positions: list[int]) -> Any:
+    return real(attempt, lambda write: request_with(Write(write.guards)), positions)
 
 
 COMMAND_BUGS: Final = {
-    "loaded stream is not guarded": Bug(CommandCall, "send", _ignore_loaded_streams, "on an old state"),
-    "key is not stored": Bug(CommandCall, "send", _omit_key, "without their key|without storing its key"),
+    "loaded stream is not guarded": Bug(_CommandAttempt, "_send", _ignore_loaded_streams, "on an old state"),
+    "key is not stored": Bug(_CommandAttempt, "_send", _omit_key, "without their key|without storing its key"),
 }
 
 
