@@ -591,7 +591,7 @@ def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, open_f
         finally:
             tracemalloc.stop()
         assert result.exit_code == 2
-        assert "line 3 of old.log is longer than 16 MiB; shorten it" in result.stderr
+        assert "line 3 of old.log is longer than 16 MiB. Shorten it" in result.stderr
         assert peak_bytes < 6 * LINE_BYTES_MAX
     assert not is_confirmed()
 

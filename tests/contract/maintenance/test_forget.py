@@ -323,7 +323,7 @@ def test_dismissal_does_not_give_up_the_refusal_of_another_reader(j: Journal, cl
     send(j, DeclinedError(), name=other, key="charge")
     clock.advance(LONGER)
 
-    assert "'charge' was refused" in why_kept(j)
+    assert "'charge' failed permanently" in why_kept(j)
 
 
 def test_effect_that_ended_within_the_period_keeps_its_event(j: Journal, old: Committed) -> None:
