@@ -71,13 +71,13 @@ def refused_payouts(location: str, count: int) -> Iterator[Callable[[], float]]:
 
 def _run(command: str) -> str:
     result = CliRunner().invoke(app, shlex.split(command)[1:], catch_exceptions=False)
-    if result.exit_code and not result.stdout.startswith("An operator is needed."):
+    if result.exit_code and not result.stdout.startswith("Action required"):
         raise RuntimeError(result.output)
     return result.stdout
 
 
 def _last_command(output: str) -> str:
-    return [line for line in output.splitlines() if line.startswith("    journal ")][-1]
+    return [line for line in output.splitlines() if line.lstrip().startswith("journal ")][-1]
 
 
 def _cpu_seconds(url: str | None, count: int) -> float:

@@ -74,25 +74,6 @@ def print_table(rows: Sequence[Row], *, has_header: bool = True) -> None:
         _print_without_header(rows, widths, window)
 
 
-def print_prose(text: str, indent: str = "") -> None:
-    """Print one escaped line. On a terminal, break it between words."""
-    lines = [escape(text)]
-    if sys.stdout.isatty():
-        lines = _wrap(escape(text), shutil.get_terminal_size().columns - len(indent))
-    for line in lines:
-        print(indent + line)
-
-
-def print_pair(first: str, second: str, indent: str) -> None:
-    """Print two texts on one escaped line, or the second on an indented line if the terminal is too narrow."""
-    line = escape(first + second)
-    if sys.stdout.isatty() and cell_len(line) > shutil.get_terminal_size().columns:
-        print(escape(first).rstrip())
-        print(indent + escape(second))
-    else:
-        print(line)
-
-
 def _print_with_header(header: Row, rows: Sequence[Row], widths: dict[str, int], window: int) -> None:
     kept = dict(widths)
     while kept and sum(kept.values()) + len(_GAP) * (len(kept) - 1) > window:
@@ -157,7 +138,7 @@ def _split(cell: object, width: int) -> list[str]:
     if not text:
         return []
     if isinstance(cell, Prose):
-        return _wrap(text, width)
+        return wrap(text, width)
     if isinstance(cell, Excerpt):
         return _shorten(text, width)
     if isinstance(cell, ListCell):
@@ -170,7 +151,8 @@ def _split(cell: object, width: int) -> list[str]:
     return [text]
 
 
-def _wrap(text: str, width: int) -> list[str]:
+def wrap(text: str, width: int) -> list[str]:
+    """Break a text into lines between its words."""
     return _fill(_WORD.findall(text), width)
 
 

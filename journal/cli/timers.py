@@ -9,9 +9,10 @@ import typer
 from journal._codec.text import format_second
 from journal._operator.reports import timers as timer_reports
 from journal._timers.rows import to_nanoseconds
-from journal.admin import Status, TimerStatus
+from journal.admin import TimerStatus
 from journal.cli import change_options, common
-from journal.cli.tables import print_prose
+from journal.cli.sections import Facts, print_facts, print_paragraph
+from journal.cli.tables import Prose
 from journal.values import Timer
 
 
@@ -82,57 +83,32 @@ def _find_id(timers: list[Timer], id_or_name: str) -> str:
     return ids_by_name.get(id_or_name, id_or_name)
 
 
-def print_summary(status: Status, path: str) -> None:
-    """Print the part of `journal status` about timers, if there are any."""
-    summary = status.timers
-    if counts := timer_reports.describe_counts(summary):
-        print(f"\nStreams with timers: {counts}")
-    for problem in timer_reports.find_problems(status):
-        print(f"\n{problem.title}")
-        for timer in problem.timers:
-            _print_facts({"Stream": repr(timer.stream), **_facts_of(timer)})
-            print()
-        print_prose(problem.advice, "  ")
-        if problem.remedy == "release":
-            print("\n  If the clock is right:")
-            common.print_line(f"      {timer_reports.release_command(path)}")
-        elif problem.remedy == "cancel":
-            _print_cancel_commands(problem.timers, path)
-    if unlisted := timer_reports.count_unlisted(summary):
-        print(f"\nFailing or held timers that aren't shown: {unlisted:,}. Pass --full to see all.")
-
-
 def print_stream(stream: str, timers: list[Timer], path: str) -> None:
     """Print the timers of a stream, with their events."""
     common.print_line(f"Timers of stream {stream!r} ({len(timers)})")
     for timer in timers:
         print()
         details = {"State": timer.state, "ID": common.format_key(timer.op_id), "Event": common.format_json(timer.data)}
-        _print_facts({**_facts_of(timer), **details})
-    _print_cancel_commands(timers, path)
+        print_facts({**timer_facts(timer), **details})
+    print_cancel_commands(timers, path)
 
 
-def _facts_of(timer: Timer) -> dict[str, str | None]:
+def timer_facts(timer: Timer) -> Facts:
+    """Describe a timer, without its event."""
     if timer.state == "unreadable":
-        return {"Error": timer.error}
+        return {"Error": Prose(timer.error or "")}
     return {
         "Timer": repr(timer.name),
         "Due": f"{format_second(to_nanoseconds(timer.at))} UTC",
         "Cron": f"{timer.cron} ({timer.timezone})" if timer.cron else None,
-        "Error": timer.error,
+        "Error": Prose(timer.error or ""),
     }
 
 
-def _print_facts(facts: dict[str, str | None]) -> None:
-    for label, value in facts.items():
-        if value:
-            common.print_line(f"  {label + ':':9}{value}")
-
-
-def _print_cancel_commands(timers: list[Timer], path: str) -> None:
-    print("\n  To cancel a timer, so that its event is never appended:")
-    for timer in timers:
-        common.print_line(f"      {timer_reports.cancel_command(path, timer)}")
+def print_cancel_commands(timers: list[Timer], path: str) -> None:
+    """Print the command that cancels each of some timers."""
+    commands = [timer_reports.cancel_command(path, timer) for timer in timers]
+    print_paragraph("To cancel a timer, so that its event is never appended:", *commands)
 
 
 def timer_json(timer: Timer) -> dict[str, Any]:

@@ -19,11 +19,11 @@ from tests.support.incident import Invoices, Outage
 def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2", "in-3", failure=PermissionError)
     invoices.fail("lost")
-    (group,) = set(re.findall(r"\(group (\w+)\)", command("status", 1).stdout))
+    (group,) = set(re.findall(r"Group: +(\w+)\n", command("status", 1).stdout))
     resend = f"resolve --all --failed --group {group} --not-performed refused --resend"
 
     assert "now paused" in command("pause collect --reason outage --actor ann").stdout
-    assert "paused by ann" in command("status", 1).stdout
+    assert "Paused:   by ann" in command("status", 1).stdout
     assert len(command(f"{resend} --dry-run --json").stdout.splitlines()) == 3
     assert "resolved 3 effects" in command(f"{resend} --reason fixed").stdout
     invoices.recover()
@@ -40,7 +40,7 @@ def test_outage_of_a_mailer_is_cleared_with_one_command(tmp_path: Path, lost: Co
     with Outage(tmp_path / "j", lost) as outage:
         status = run("status", outage.location).stdout
         screen = "\n".join(line[:80] for line in status.splitlines())
-        assert re.search(r"Resolve: 24 effects\n.*\n +HTTPStatusError: .*504", screen)
+        assert re.search(r"Uncertain effects \(24\)\n.*\n +Error: +HTTPStatusError: .*504", screen)
         assert not re.search(
             "stalled|unresolved|unfinished|intent|proof", status + run("status", "--help").stdout, re.IGNORECASE
         )
@@ -116,7 +116,7 @@ def test_long_lists_are_shortened_unless_full(invoices: Invoices, command: Comma
     invoices.fail(*(f"in-{number}" for number in range(12)))
 
     assert "and 2 more; pass --full" in command("status", 1).stdout
-    assert command("status --full", 1).stdout.count("(uncertain)") == 12
+    assert command("status --full", 1).stdout.count('["charge",') == 12
 
 
 @pytest.mark.postgres
@@ -125,4 +125,4 @@ def test_status_names_the_process_of_a_running_call(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
         output = j.run_effect("charge", lambda: run("status", postgres_url).stdout)
 
-    assert re.search(rf"oldest running \w+ is charge, for .* on .*:{os.getpid()}", output)
+    assert re.search(rf"Oldest running effect\n +Effect: +charge\n.*\n +Process: .*:{os.getpid()}", output)

@@ -257,7 +257,7 @@ def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Jo
 
     assert "it succeeded later" in run("status", "copy").stdout
     run_json("resolve", "copy", "payout", "--accepted", "null", "--reason", "in the old logs")
-    assert "refused" not in run("status", "copy").stdout
+    assert "Permanent failures" not in run("status", "copy").stdout
 
 
 @pytest.mark.parametrize("command", ["resolve", "retry"])

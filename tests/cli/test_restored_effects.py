@@ -127,7 +127,7 @@ def test_erased_result_cannot_be_accepted(copy: str) -> None:
 def test_status_shows_the_window_until_it_ends(copy: str) -> None:
     with journal.open(copy) as j:
         j.confirm_restored(without_logs=True)
-    assert "new effects look up first" in run("status", copy).stdout
+    assert "new effects are looked up" in run("status", copy).stdout
     with journal.open(copy) as j:
         j.confirm_restored(without_logs=True, look_up_for=0)
-    assert "look up first" not in run("status", copy).stdout
+    assert "are looked up" not in run("status", copy).stdout

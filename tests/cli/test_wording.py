@@ -131,5 +131,5 @@ def test_status_gives_no_all_clear_after_a_refusal_and_lists_that_consumer_first
     result = run("status", tmp_path)
 
     lines = result.stdout.splitlines()
-    assert (result.exit_code, lines[0]) == (0, "There is no alarm, but calls were refused.")
+    assert (result.exit_code, lines[0]) == (0, "No action required: 1 permanent failure.")
     assert next(line for line in lines if line.startswith(("healthy", "payouts"))).startswith("payouts")

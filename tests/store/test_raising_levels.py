@@ -179,7 +179,7 @@ def test_declined_charge_waits_for_the_earlier_release_and_survives_a_restart(
         for _ in range(2):
             assert "upgrade or stop that process" in str(agency.recover(stream="trip-1").stopped)
     assert (level_of(location), agency.handled) == (0, [])
-    assert "handler-pending: " in run("status", location).stdout
+    assert "could not be recorded as handled yet" in run("status", location).stdout
 
     other.run("j.close()")
     with journal.open(location) as agency.j:

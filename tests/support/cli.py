@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import functools
+import io
 import json
+import re
 import shlex
 from collections.abc import Callable
 from pathlib import Path
@@ -36,6 +38,13 @@ Command = Callable[..., Result]
 TUPLE_LIKE_KEY = '["mail",1]'
 
 
+class Screen(io.StringIO):
+    """Output that a command takes for a terminal."""
+
+    def isatty(self) -> bool:
+        return True
+
+
 def not_found() -> None:
     pass
 
@@ -65,7 +74,7 @@ def run_json(*arguments: object) -> list[Any]:
 
 def printed_command(output: str, start: str) -> list[str]:
     """Return the arguments of the first command that some output suggests, and that starts with the given words."""
-    line = next(line for line in output.splitlines() if line.startswith(f"    journal {start} "))
+    line = next(line for line in output.splitlines() if re.match(f" {{4,}}journal {start} ", line))
     return shlex.split(line)[1:]
 
 

@@ -51,12 +51,13 @@ def outage(folder: Path) -> Iterator[journal.Journal]:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("post"), time_out, reconcile=time_out)]
 
-    with journal.open(folder / JOURNAL) as j:
+    with journal.open(folder / JOURNAL, grace=3_600) as j:
         tenants = Tenants(j)
         tenants.append("ann-1", "bob-1", "cat-1", "dan-1", "eve-1", "fay-1")
         retry = journal.Retry(attempts=1_000_000, initial=0.05, maximum=60)
         with tenants.running(intents=intents, concurrency=2, retry=retry):
-            wait_until(lambda: tenants.status().is_at_limit and tenants.status().blocked_groups == 4)
+            wait_until(lambda: tenants.status().blocked_groups == 4)
+            wait_until(lambda: tenants.status().is_at_limit)
             yield j
 
 

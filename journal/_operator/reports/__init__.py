@@ -1,19 +1,24 @@
 """The queries of operators. They only read.
 
-browsing         pages of streams and events, and the search for a provider's reference, which `Admin` does not offer
-causes           why an effect has stopped, and which effects have the same cause
-consequences     whether an effect will be sent after an operator's answer
-cursor_advice    what an operator should do about the reason in a cursor's status
-cursor_failures  what a saved failure means now, and when it needs an operator
-cursors          how far each saved cursor is behind, and what holds it
-details          one effect, and the effects that need an operator
-effect_states    the name of an effect's state for an operator, and the advice for it
-key_names        what an effect does, as far as its key shows that
-moves            the text that describes a cursor's move, or the change of a stream's events
-overview         the state of the whole journal, for `Admin.status`
-refusals         the permanent failures of consumers, and the effects whose latest calls were all refused
-stalls           the consumers that hang, crash or do not run
-waiting          the events that wait in a consumer with several workers, and how many of them a status reads
+browsing            pages of streams and events, and the search for a provider's reference
+causes              why an effect has stopped, and which effects have the same cause
+consequences        whether an effect will be sent after a resolution
+cursor_advice       what an operator should do about the reason in a cursor's status
+cursor_failures     what a saved failure means now, and when it needs an operator
+cursors             how far each saved cursor is behind, and what blocks it
+details             one effect, and the effects that need an operator
+effect_states       the name of an effect's state for an operator, and the advice for it
+headline            the sentence that sums up a status
+key_names           what an effect does, as far as its key shows that
+log_entries         the records of the log, as an operator sees them
+missing_effects     the effects that are missing since a restore
+moves               the text that describes a cursor's move, or the change of a stream's events
+overview            the state of the whole journal, for `Admin.status`
+permanent_failures  the permanent failures of consumers, and the effects that have had many in a row
+restore_steps       the short form of the restore checklist
+stalls              the consumers that hang, crash or do not run
+timers              what is wrong with the timers, and what to do about it
+waiting             the events that wait in a consumer with several workers, and how many of them a status reads
 
 To add a report, write a function here that takes a `Reader`, put its result type in `journal.values.admin`, and offer
 it as a method of `Admin`. The command line and the web interface call that method.

@@ -25,6 +25,7 @@ def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool)
     entry = state.record
     if entry.phase is INTENT and is_running:
         return None
+    # `effect_group` hashes these texts. Rewording one would change the IDs of its groups.
     failure = entry.error or "the refusal was erased"
     if is_unconfirmed_failure(entry):
         return f"A retry was refused, and a lookup has yet to rule out an earlier success: {failure}"

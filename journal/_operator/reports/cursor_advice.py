@@ -13,7 +13,7 @@ from journal._operator.reports.effect_states import ADVICE
 from journal.values.admin import CursorStatus
 
 _ADVICE: Final = {
-    "hung": "Restart the process, and give the call a timeout.",
+    "hung": "Restart the process, and give the effect a timeout.",
     "unattended": "Start the consumer, or delete its cursor if it is no longer needed.",
     "crashing": "Find out what ends the processes, such as a lack of memory at this event or a later one. "
     "A consumer of effects can pass that event with `journal skip --force`.",
@@ -23,16 +23,17 @@ _ADVICE: Final = {
     "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
     "result-rejected": ADVICE["result-rejected"],
     "restored": "It runs at the first retry after the confirmation and the grace period. If reconcile fails, fix that.",
-    "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
-    "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again. "
-    "If the effect has failed permanently, check that all callers of its key have an on_permanent_failure.",
+    "in_flight": "Wait for the running attempt of this effect. If it hangs, stop its process.",
+    "conflict": "The key was used for a different request. Restore that request in intents, because a new key would "
+    "run the effect again. If the effect has failed permanently, check that all callers of its key have "
+    "an on_permanent_failure.",
     "changed": "Nothing was sent for this effect since the restore. Compare all events of its request with the "
     "provider's records; `journal status --full` lists the logged effects. Unless the difference is harmless, skip and "
     "dismiss the changed events, and send only what is missing, under a new key or ID.",
     "orphaned": "Make intents return this key again. If you removed it on purpose, resolve it if it may have happened, "
     "and then skip the event. To run the event's other effects instead, pass on_orphaned='ignore'. "
     "That does not apply if this effect has failed permanently, as a declined charge does.",
-    "skipped": "The consumer waits for as long as its on_unresolved option answers 'skip'.",
+    "skipped": "The consumer waits for as long as its on_unresolved option returns 'skip'.",
     "resolved": "The effect was resolved. The consumer continues at its next retry or start.",
     "corrupt": "Run `journal store verify`, and restore a backup if the log is corrupt.",
     "unusable": "Delete the cursor, or move it. That skips the effects of every event that it passes.",
@@ -52,7 +53,7 @@ _RECOVER_ADVICE: Final = _ADVICE | {
     "If the effect's reconcile function fails, fix that.",
     "restored": "It runs when your program calls recover() after the confirmation and the grace period. "
     "If reconcile fails, fix that.",
-    "skipped": "Each call of recover() stops here for as long as its on_unresolved option answers 'skip'.",
+    "skipped": "Each call of recover() stops here for as long as its on_unresolved option returns 'skip'.",
     "resolved": "The effect was resolved. The cursor moves on when your program next calls recover().",
     "distant": "The cursor is too far behind to find its next event. Run its program, or delete the cursor.",
 }
@@ -63,12 +64,19 @@ _RETRYING_ADVICE: Final = {
     "restored": _ADVICE["restored"],
 }
 """The advice while a consumer is running, for each reason that its next attempt can end."""
-UNORDERED_ADVICE: Final = "No later event of any stream starts, because ordered_by cannot place this one in a group."
-IN_DOUBT_LIMIT_ADVICE: Final = (
-    "No new event of any stream starts, because too many effects may have happened. "
-    "Fix the cause of their failures, or check the provider and resolve them. A higher concurrency allows more."
+UNORDERED_ADVICE: Final = (
+    "The later events of all streams are blocked, because ordered_by can't place this one in a group."
 )
-PAUSED_ADVICE: Final = "It is paused, so no effect starts and no retry runs until you resume it."
+IN_DOUBT_LIMIT_ADVICE: Final = (
+    "The consumer has reached its in-doubt limit: so many effects may have happened that it won't start new events, "
+    "even for healthy streams. Fix the cause of the failures, or check with the provider and resolve the effects."
+)
+AVOID_LIMIT_ADVICE: Final = (
+    "To stay below the limit, first set ordered_by to whatever fails together, such as a tenant or an endpoint. "
+    "If that isn't enough, raise concurrency."
+)
+BREAKER_NOTICE: Final = "The circuit breaker is open: after many failures in a row, new events are tried one at a time."
+PAUSED_ADVICE: Final = "The consumer is paused, and won't start or retry any effects until you resume it."
 HELD_ADVICE: Final = "The retry of this event has failed, and later events wait for it. Retry or dismiss it."
 _CRASH_ADVICE: Final = "Find out what ends the process, such as a lack of memory in this effect, or skip the event."
 _DELAY_ADVICE: Final = "The provider has asked for a delay. A running consumer tries again when it ends."
@@ -82,6 +90,7 @@ _ADVICE_BY_KIND: Final = {
 
 
 def advice_for(status: CursorStatus) -> str | None:
+    """Return what to do about a cursor's reason, or `None` if it has no reason."""
     if status.reason == crashes.CRASHING and status.key is not None:
         return _CRASH_ADVICE
     if status.retry_at is not None:
@@ -90,7 +99,18 @@ def advice_for(status: CursorStatus) -> str | None:
     return status.advice or texts.get(status.reason or "")
 
 
+def paragraphs_of(advice: str) -> list[str]:
+    """Split a cursor's advice into what concerns the whole consumer, and what concerns one event."""
+    paragraphs = []
+    for opening in (IN_DOUBT_LIMIT_ADVICE, AVOID_LIMIT_ADVICE, UNORDERED_ADVICE):
+        if advice.startswith(opening):
+            paragraphs.append(opening)
+            advice = advice.removeprefix(opening).lstrip()
+    return [*paragraphs, advice] if advice else paragraphs
+
+
 def with_next_attempt(status: CursorStatus, due_at: int, now: int) -> CursorStatus:
+    """If a running consumer will retry by itself, let its advice say so, and when."""
     has_retry_loop = status.is_running and status.kind in ("consume", "project")
     advice = _RETRYING_ADVICE.get(status.reason or "")
     if not has_retry_loop or advice is None:

@@ -20,7 +20,7 @@ from journal.values import Committed, EffectRecord
 from journal.values.admin import CursorStatus
 
 WAITING_NANOSECONDS_MAX: Final = 7 * 86_400 * 10**9
-"""How long an event may be skipped or failing, which holds up all forgetting. Senders of webhooks give up earlier."""
+"""How long an event may be skipped or failing, which blocks all forgetting. Senders of webhooks give up earlier."""
 STUCK_SECONDS: Final = 300
 """How long an effect may fail before a cursor is stuck. A program that calls `recover` has no `Retry` to use up."""
 _OUTCOME_ADVICE: Final = (
@@ -93,7 +93,7 @@ def _is_resolved(status: CursorStatus, failure: records.ConsumerFailure, record:
         awaits_operator = record is not None and record.phase == "uncertain" and record.via != "resolve"
         return not awaits_operator
     if failure.reason == "unresolved" and record is not None and record.via == "resolve":
-        # A consumer soon acts on any other answer, but the next call of `recover` may be a day away.
+        # A consumer soon acts on any other resolution, but the next call of `recover` may be a day away.
         return record.phase == "accepted" or status.kind == cursors.RECOVER_KIND
     return False
 
@@ -125,9 +125,9 @@ def is_recovery_stuck(
     status: CursorStatus, failure: records.ConsumerFailure, effects: list[records.StoredEffectEvent], now: int
 ) -> bool:
     """Judge a failure of `recover` by its age. The program decides how often it calls, so the count means little."""
-    if failure.reason in ("in_flight", "restored"):  # A hung call and an unconfirmed restore are reported as such.
+    if failure.reason in ("in_flight", "restored"):  # A hung effect and an unconfirmed restore are reported as such.
         return False
-    if status.retry_at is not None and failure.count == 1:  # Further delays must not hide an endless refusal.
+    if status.retry_at is not None and failure.count == 1:  # Further delays must not hide an endless failure.
         return (now - status.retry_at) / 1e9 >= STUCK_SECONDS
     entry = next((each for each in effects if each.key == failure.key), None)
     if entry is None:

@@ -1,4 +1,4 @@
-"""How far each saved cursor is behind, and what holds it."""
+"""How far each saved cursor is behind, and what blocks it."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from journal._format import records
 from journal._log import cursors, reading, restores, streams
 from journal._log.metadata import stored_at
 from journal._operator.reports.cursor_advice import (
+    AVOID_LIMIT_ADVICE,
     HELD_ADVICE,
     IN_DOUBT_LIMIT_ADVICE,
     PAUSED_ADVICE,
@@ -247,7 +248,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         return tuple(self._describe(status, event, rows.get(event.position)) for event in events)
 
     def _first_needing_resolution(self, name: str) -> int:
-        """Return the first failed event that is stuck at its first failure, because it needs an answer, or 0."""
+        """Return the first failed event that is stuck at its first failure, because it needs a resolution, or 0."""
         own = (each for each in self.effects if each.consumer == name)
         to_resolve = (each for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each))
         return next(filter(self.waiting.failure, sorted(each.event_position for each in to_resolve)), 0)
@@ -293,7 +294,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if status.error and status.position == self.waiting.saved.first_unordered:
             advice = f"{UNORDERED_ADVICE} {advice}"
         if status.is_at_limit and advice:
-            advice = f"{IN_DOUBT_LIMIT_ADVICE} {advice}"
+            advice = f"{IN_DOUBT_LIMIT_ADVICE} {AVOID_LIMIT_ADVICE} {advice}"
         return replace(status, advice=advice)
 
 

@@ -116,7 +116,7 @@ def needing_attention(
 
 
 def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[Row[StoredEffectEvent]]) -> bool:
-    """Return whether a logged success holds up an event that no confirmation with `pass_logged` has covered."""
+    """Return whether a logged success blocks an event that no confirmation with `pass_logged` has covered."""
     if restore is None or not restore.confirmed_at:
         return False
     logged = [state for state in uncertain if is_logged_success(state.record)]
@@ -159,7 +159,7 @@ def _held_by(store: Store, own: list[StoredEffectEvent], cursor: CursorStatus, i
     is_stuck = {}
     for entry in (each for each in own if each.event_position in held):
         is_stuck[entry.key] = cursor.is_stuck
-        # Another stream's failure changes nothing for this one. The answer only matters for an open effect.
+        # Another stream's failure changes nothing for this one. The result only matters for an open effect.
         if cursor.blocked_groups and cursor.reason not in STALLS and entry.phase is not FAILED:
             failed = deferred.read_failure(store, cursor.name, row, entry.event_position)
             is_stuck[entry.key] = failed is not None and failed.failure.is_stuck
@@ -206,7 +206,7 @@ def _group_id(entry: StoredEffectEvent, cause: str | None) -> str:
         return effect_group(entry.consumer, cause or "", words)
     name = None
     if not is_permanent(entry) and entry.reason != "result-lost":
-        # All interrupted attempts have the same cause, but one answer must not cover both a mail and a payment.
+        # All interrupted attempts have the same cause, but one resolution must not cover a mail and a payment.
         # The successes in the old logs need no check at any provider, so they stay together.
         name = f"{entry.consumer} {names_in(decode_key(entry.key))[-1]}"
     return effect_group(name, cause or "", set())

@@ -20,8 +20,8 @@ ADVICE: Final = {
     "interrupted": "The effect may have happened. Its attempt was interrupted. "
     "The next call with this key looks it up, repeats it if that is safe, or records it as uncertain. "
     "If no call will follow, check the provider and resolve the effect.",
-    "uncertain": "The effect may or may not have happened, and is not repeated automatically. "
-    "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
+    "uncertain": "Check with the provider whether the effect happened. "
+    "Recording the wrong outcome will duplicate or lose the effect.",
     "failed": "The last attempt failed, and the next call with this key tries again. "
     "If it keeps failing, fix the cause. "
     "If no call will follow, resolve the effect.",
@@ -29,7 +29,7 @@ ADVICE: Final = {
     "The next call with this key repeats it if that is still safe. "
     "If no call will follow, check the provider and resolve the effect.",
     "not-performed": "An operator has recorded that the effect did not happen. The next call with this key runs it.",
-    "refused": "The failure is final. Let the effect run again only if you have fixed the cause.",
+    "refused": "The failure is permanent. If you have fixed the cause, you can let the effect run again.",
     "handled": "The effect failed permanently, and on_permanent_failure has replaced the rest of its event. "
     "That is final, and the effect is never sent again.",
     "handler-pending": "The effect failed permanently, but that could not be recorded as handled yet. "
@@ -37,16 +37,16 @@ ADVICE: Final = {
     "which is usually a process of an older release that still has the journal open.",
     "compensation-failed": "A compensation failed permanently, and the intents after it have not run. "
     "Fix the cause and resend it, or do it by hand, record that it happened and retry its event.",
-    "refusal-unconfirmed": "The provider refused a retry, which is not sent again. "
+    "refusal-unconfirmed": "A retry failed permanently, and is not sent again. "
     "The failure becomes final only if the lookup raises NotPerformed after the grace period.",
-    "uncertain-after-refusal": "The provider refused a retry, and no lookup has ruled out an earlier success. "
+    "uncertain-after-refusal": "A retry failed permanently, and no lookup has ruled out an earlier success. "
     "Check the provider, and resolve the effect. If you record that it did not happen, it can run again.",
-    "refused-in-doubt": "The provider refused a retry, but an earlier attempt may have succeeded. "
+    "refused-in-doubt": "A retry failed permanently, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
-    "found-after-refusal": "The provider refused an attempt, but the lookup found a result. "
-    "Check whether that is the success of an earlier or later attempt, or the refused attempt itself.",
+    "found-after-refusal": "An attempt failed permanently, but the lookup found a result. "
+    "Check whether that is the success of an earlier or later attempt, or the failed attempt itself.",
     "found-after-restore": "After a restore, the lookup found a result. "
-    "Accept it only if it belongs to this call, because the call then never runs.",
+    "Accept it only if it belongs to this effect, because the effect then never runs.",
     "result-lost": "The old logs show that the effect succeeded, so you need not ask the provider. "
     "Unless the restore has undone it too, record that it happened.",
     "success-denied": "The old logs show that the effect succeeded, but its lookup denies that. "

@@ -65,7 +65,8 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     running = _running_effects(store)
     hung = _hung_effects(running, cursors, now)
     timers = summarize(store, now)
-    # A consumer that has finished since the count above would otherwise look as if it had left those effects behind.
+    # Count again after reading the cursors. A consumer may have redone the missing effects and caught up since the
+    # first count. We would then see missing effects next to an idle consumer, and raise a false alarm.
     was_any_recovered = missing > 0 and store.count(LOGGED_EFFECTS) < lost
     is_catching_up = was_any_recovered or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
     # When you add a problem, give it a name in `headline` too.
@@ -115,7 +116,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
 
 
 def is_troubled(cursor: CursorStatus, failing: Container[str]) -> bool:
-    """Return whether a consumer is held up, has skipped events, or is among those with `refused` calls."""
+    """Return whether a consumer is blocked, has skipped events, or is among those `failing` permanently."""
     return bool(cursor.reason or cursor.skipped or cursor.name in failing)
 
 

@@ -24,10 +24,10 @@ from journal.values import EffectEvent
 from journal.values.admin import CursorStatus
 
 REPLAY_WARNING: Final = (
-    "A retry sends the same idempotency key, so a provider that stores refusals repeats them until the key expires."
+    "A retry sends the same idempotency key, so a provider that stores failures repeats them until the key expires."
 )
 _RUN_MIN: Final = 10
-"""If one card in five is declined, so many refusals in a row have a chance of 1 in 10 million."""
+"""If one card in five is declined, so many failures in a row have a chance of 1 in 10 million."""
 _RECENT_RECORDS: Final = (1_024, 128, 32)
 """How much of the log's end each status searches. The first count whose records fit in `PAGE_BYTES_MAX` applies."""
 
@@ -37,7 +37,7 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
 
     Attributes:
         state: "unread" if the consumer will read it, "queued" if it will retry it, "skipped" if that needs
-            `journal retry`, "passed" if it counts as finished, "dismissed" if it was given up, or "gone" if the
+            `journal retry`, "passed" if it counts as finished, "dismissed" if an operator chose that, or "gone" if the
             consumer can no longer read it.
         later_events: The number of events that were appended to its stream after it.
     """
@@ -65,7 +65,7 @@ def count_by_consumer(reader: _store.Reader, indexes: cursor_actions.Indexes) ->
 
 
 def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes) -> list[ledger.State]:
-    """Return the refusals that one answer may cover: they have not happened, and their events were not set aside."""
+    """Return the failures that one resolution may cover: they haven't happened, and their events weren't set aside."""
     undecided = (state for state, last in _read(reader, indexes, None) if last is None or last.action == "failed")
     return [state for state in undecided if not state.record.may_have_happened]
 
@@ -73,7 +73,7 @@ def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes) -> list[l
 def _read(
     reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None
 ) -> Iterator[tuple[ledger.State, ActionRow | None]]:
-    """Yield each refusal whose event can be read and was not dismissed, with the last action if it is skipped.
+    """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped.
 
     Search only the first `failed_max` failed effects.
     """
@@ -154,7 +154,7 @@ def _read_recent(reader: _store.Reader) -> list[_store.Row]:
 
 
 def _failure_times(rows: list[_store.Row]) -> dict[str, list[int]]:
-    """Return the times of the refusals under each name since its last success or answer."""
+    """Return the times of the permanent failures under each name since its last success or resolution."""
     runs: dict[str, list[int]] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()
     for entry in (row.record for row in rows):

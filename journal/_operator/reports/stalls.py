@@ -23,11 +23,11 @@ from journal.values.admin import CursorStatus
 _SILENT_NANOSECONDS: Final = 3_600 * 10**9
 """How long a consumer may have work and show no activity. An alert on the lag can be stricter."""
 _OVERDUE_NANOSECONDS: Final = 60 * 10**9
-"""How long a call may outlast its `run_timeout`, which leaves time to record its outcome."""
+"""How long an effect may outlast its `run_timeout`, which leaves time to record its outcome."""
 _CRASHES_MAX: Final = 5
 """Fewer deaths in a row may be a deployment."""
 STALLS: Final = {
-    "hung": "A call of the consumer has not returned.",
+    "hung": "An effect of the consumer has not returned.",
     "unattended": "No process runs the consumer.",
     "crashing": "The consumer's processes keep dying before they save any progress.",
 }
@@ -66,17 +66,17 @@ def with_stall(
         return _stalled(status, "crashing")
 
     own = [each for each in effects if each.consumer == status.name]
-    calls = _running_calls(reader, status, row, own)
-    for call in sorted(calls, key=attrgetter("event_position")):
-        if is_hung(call, now):
+    running = _running_effects(reader, status, row, own)
+    for entry in sorted(running, key=attrgetter("event_position")):
+        if is_hung(entry, now):
             # The saved cursor can be behind.
-            if event := reading.Scan(reader, row.stream, call.event_position - 1).first(1):
+            if event := reading.Scan(reader, row.stream, entry.event_position - 1).first(1):
                 status = replace(status, stream=event.stream, op_id=event.op_id, position=event.position)
-            if status.pid is None and (caller := reader.owner_status(call.owner)):
+            if status.pid is None and (caller := reader.owner_status(entry.owner)):
                 status = replace(status, pid=caller.pid, host=caller.host)
-            return replace(_stalled(status, "hung"), key=decode_key(call.key))
+            return replace(_stalled(status, "hung"), key=decode_key(entry.key))
 
-    if calls:  # Each of them still has time.
+    if running:  # Each of them still has time.
         return status
     if row.kind == cursors.RECOVER_KIND:  # Its program may run only once a night.
         return status
@@ -88,24 +88,24 @@ def with_stall(
     return _stalled(status, "hung" if status.is_running else "unattended")
 
 
-def _running_calls(
+def _running_effects(
     reader: _store.Store, status: CursorStatus, row: records.CursorRow, own: list[records.StoredEffectEvent]
 ) -> list[records.StoredEffectEvent]:
     """Return those of a consumer's effects that a live process is running."""
     intents = [each for each in own if each.phase is records.INTENT]
-    if row.kind == cursors.RECOVER_KIND:  # Any process may make its calls.
+    if row.kind == cursors.RECOVER_KIND:  # Any process may run its effects.
         return [each for each in intents if reader.owner_status(each.owner)]
     if not status.is_running:
         return []
-    # An intent of an earlier owner was interrupted, so it is not a running call.
+    # An intent of an earlier owner was interrupted, so it is not a running effect.
     return [each for each in intents if each.owner == row.owner]
 
 
-def is_hung(call: records.StoredEffectEvent, now: int) -> bool:
+def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
     """Return whether a running effect is a minute past its `run_timeout`, or has run for an hour without one."""
-    if call.not_after:
-        return now >= call.not_after + _OVERDUE_NANOSECONDS
-    return now >= call.at + _SILENT_NANOSECONDS
+    if entry.not_after:
+        return now >= entry.not_after + _OVERDUE_NANOSECONDS
+    return now >= entry.at + _SILENT_NANOSECONDS
 
 
 def _was_active(

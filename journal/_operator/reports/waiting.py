@@ -16,6 +16,7 @@ from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, ActionRow, CursorRow, FailedRow, WaitingCounts
 from journal._format.tables import DEFERRED_EVENTS
+from journal._operator.reports.cursor_advice import BREAKER_NOTICE
 from journal.errors import CorruptRecordError
 from journal.values.admin import CursorStatus
 
@@ -111,10 +112,10 @@ def _count(counted: int, saved: int) -> int:
 
 
 class FailedRetries:
-    """Finds the failed retry that holds up a later event. `skipped` has the last action on some skipped events."""
+    """Finds the failed retry that blocks a later event. `skipped` has the last action on some skipped events."""
 
     def __init__(self, reader: _store.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
-        # With several workers, it holds up only its group. Only the consumer's code knows that, so assume the default.
+        # With several workers, it blocks only its group. Only the consumer's code knows that, so assume the default.
         self._row = row
         self._is_per_stream = row.read_through is not None and row.kind == "consume"
         self._first: dict[str | None, int] = {}
@@ -158,13 +159,16 @@ def unsettled_effects(reader: _store.Reader, failed_max: int | None) -> list[led
     return list({state.record.key: state for state in states}.values())
 
 
+def describe_blocked(status: CursorStatus) -> str:
+    """Return the numbers of streams and events that wait after a failure."""
+    return f"{format_count(status.blocked_groups, 'stream')}, {format_count(status.deferred_events, 'event')}"
+
+
 def describe_waiting(status: CursorStatus) -> str:
-    """Return the numbers of a consumer that has blocked groups, as the commands and the pages show them."""
-    unread = "It has read all events."
+    """Describe a consumer that has blocked streams, in one paragraph."""
+    sentences = [f"Blocked: {describe_blocked(status)}."]
     if status.unread_seconds:
-        unread = f"Its first unread event is {format_duration(int(status.unread_seconds * 1e9))} old."
-    breaker_note = ""
+        sentences.append(f"Its first unread event is {format_duration(int(status.unread_seconds * 1e9))} old.")
     if status.is_probing and not status.is_at_limit:
-        breaker_note = " Many have failed in a row, so it tries new events one at a time."
-    streams, events = format_count(status.blocked_groups, "stream"), format_count(status.deferred_events, "event")
-    return f"Waiting after a failure: {streams}, and {events} in all. {unread}{breaker_note}"
+        sentences.append(BREAKER_NOTICE)
+    return " ".join(sentences)

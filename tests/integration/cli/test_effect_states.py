@@ -13,14 +13,10 @@ from starlette.testclient import TestClient
 from journal import Intent, NotPerformed
 from journal.cli.app import app
 from journal.ui import create_app
+from tests.support.cli import Screen
 from tests.support.refusals import DeclinedError
 from tests.support.restores import Placed, Shop, deny
 from tests.support.stubs import Stub
-
-
-class Screen(io.StringIO):
-    def isatty(self) -> bool:
-        return True
 
 
 @pytest.fixture
@@ -89,9 +85,10 @@ def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
     assert f" {state}" in show
     if state != "accepted":
         advice = re.findall(rf'class="notice {state}">(.*)', heading)[0]
-        assert [f"{state}: {advice}" in text for text in (status, effects, show)] == [is_in_status, True, True]
+        assert (advice in status) == is_in_status
+        assert all(f"{state}: {advice}" in text for text in (effects, show))
         if "need not ask the provider" in advice:
-            assert "check the provider" not in (status + effects + show + heading).lower()
+            assert not re.search("(?i)check (with )?the provider", status + effects + show + heading)
 
 
 @pytest.mark.parametrize(

@@ -74,8 +74,8 @@ def test_notice_of_ten_handled_failures_says_how_it_ends(agency: Agency) -> None
     status = command(agency, "status", agency.j.path)
 
     assert status.exit_code == 1
-    assert "ends when a call succeeds" in " ".join(status.stdout.split())
     assert "ends when an effect succeeds" in page(agency, "/")
+    assert "ends when the effect succeeds" in " ".join(status.stdout.split())
 
 
 def test_printed_commands_finish_a_saga_whose_compensation_was_done_by_hand(agency: Agency) -> None:
@@ -83,7 +83,7 @@ def test_printed_commands_finish_a_saga_whose_compensation_was_done_by_hand(agen
     agency.decline("cancel-hotel")
     agency.recover()
     status = command(agency, "status", agency.j.path)
-    assert (status.exit_code, "compensation-failed: " in status.stdout) == (1, True)
+    assert (status.exit_code, "A compensation failed permanently" in status.stdout) == (1, True)
     assert "cancel-hotel" in page(agency, "/effects")
     assert "Dismiss event" in page(agency, "/effect", key=CANCELLATION)
     assert metric(agency, "journal_effects_to_check") == 1

@@ -126,7 +126,7 @@ def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts, terminal: T
         wait_until_stuck(j, "error")
         terminal.paste(terminal.status(receipts, 1), "skip")
         wait_until_current(j)
-        assert "Event 'order-7'" in terminal.status(receipts, 0)
+        assert "'order-7' in stream" in terminal.status(receipts, 0)
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
 
 
@@ -237,7 +237,7 @@ def test_effect_that_may_have_happened_is_skipped_with_force(
             Admin(j).retry_consumer("mail", actor="ann", reason="try again")
         wait_until_stuck(j, reason)
         output = terminal.status(receipts, 1)
-        assert "may have happened, so a skip needs --force" in output
+        assert "skip this event now and resolve the effect later" in output
         terminal.paste(output, "skip")
         assert [each.op_id for each in status_of(j).skipped] == ["order"]
 
@@ -336,8 +336,8 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_pat
             Admin(j).retry_consumer("hooks", skipped=tenants.at["ann-1"], actor="eve", reason="look it up")
             wait_until(lambda: tenants.status().is_stuck, is_expensive=True)
             overview = " ".join(status(exit_code=1).split())
-            assert "1,000 streams, and 1,002 events in all" in overview
-            assert "Event 'ann-1'" in overview
+            assert "1,000 streams, 1,002 events" in overview
+            assert "Event: 'ann-1'" in overview
             assert ("bob" in overview, "bob" in status("--full", exit_code=1)) == (False, True)
             tenants.check_flowing()
 
@@ -369,7 +369,7 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             tenants.wait_for(blocked=2, deferred=3)
             output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
             assert "journal cursor" not in output
-            preview = printed_command(output[output.index("To count") :], "skip")
+            preview = printed_command(output[output.index("To preview dismissing") :], "skip")
             assert "Without force, that leaves out 2 events" in terminal.execute(preview, 0)
             assert "dismissed 0 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
             terminal.paste(output, "skip")

@@ -55,7 +55,7 @@ def metric(j: Journal, name: str, **labels: str) -> Any:
 
 
 def paste_first_command(output: str, answers: str = "") -> str:
-    line = next(line for line in output.splitlines() if line.startswith("    journal "))
+    line = next(line for line in output.splitlines() if line.startswith("      journal "))
     result = CliRunner().invoke(cli, shlex.split(line)[1:], input=answers)
     assert result.exit_code == 0, result.output
     return result.stdout
@@ -120,8 +120,8 @@ def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, inte
 
     result = run("status", location)
     assert result.exit_code == 1
-    assert f"behind\n    {error}" in result.stdout
-    assert "Event '7' of stream 'orders'" in result.stdout
+    assert f"Error:    {error}" in result.stdout
+    assert "'7' in stream 'orders'" in result.stdout
 
 
 @pytest.mark.parametrize("key", [HOSTILE, ("mail", HOSTILE)], ids=["string", "tuple"])

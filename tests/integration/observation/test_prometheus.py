@@ -198,7 +198,7 @@ def test_metrics_show_the_age_of_the_outbox(postgres_url: str) -> None:
         clock.advance(90)
 
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 90
-        assert "outbox has entries" in run("status", postgres_url).stdout
+        assert "Waiting entries are appended" in run("status", postgres_url).stdout
         j.drain()
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 0
 

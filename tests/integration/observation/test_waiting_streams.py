@@ -135,7 +135,7 @@ def test_events_for_which_ordered_by_raises_are_listed_past_the_cap(tenants: Ten
     assert "ordered_by raised" in str(postponed.error)
     assert (status.waiting[-1].op_id, status.is_stuck) == ("odd-1", False)
     assert status.unread_seconds == 2 * HOUR
-    assert "No later event of any stream starts" in str(odd.advice)
+    assert "later events of all streams are blocked" in str(odd.advice)
 
 
 def test_event_that_ends_the_process_is_named_before_an_uncertain_neighbour(tenants: Tenants) -> None:
@@ -241,7 +241,7 @@ def test_bound_needs_an_operator_but_is_no_stall(tenants: Tenants, clock: Manual
         status = tenants.status()
 
     assert (status.reason, status.op_id, status.lag_seconds) == ("failed", "t0-1", 2 * HOUR)
-    assert "No new event of any stream starts" in str(status.advice)
+    assert "reached its in-doubt limit" in str(status.advice)
     tenants.admin.skip_event("hooks", tenants.at["t2-1"], force=True, **BY)
     assert (tenants.status().blocked_groups, tenants.status().is_at_limit) == (3, False)
 

@@ -315,7 +315,7 @@ def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
 
     assert "will never run" in text
     assert "runs again" not in text
-    assert "Let the effect run again" not in text
+    assert "you can let the effect run again" not in text
 
 
 def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:

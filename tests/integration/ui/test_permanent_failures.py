@@ -15,9 +15,9 @@ CHARGE = 'effect?key="charge"'
 @pytest.mark.parametrize(
     "found, has_lookup, notice",
     [
-        (None, True, "refused a retry, which is not sent again"),
-        ("charge-1", True, "refused an attempt, but the lookup found a result"),
-        (None, False, "refused a retry, but an earlier attempt may have succeeded"),
+        (None, True, "retry failed permanently, and is not sent again"),
+        ("charge-1", True, "attempt failed permanently, but the lookup found a result"),
+        (None, False, "retry failed permanently, but an earlier attempt may have succeeded"),
     ],
 )
 def test_page_explains_a_refusal(tmp_path: Path, found: str | None, has_lookup: bool, notice: str) -> None:

@@ -1,0 +1,78 @@
+"""The parts of a report that people scan: titles, labelled facts, and paragraphs with their commands set apart.
+
+Prose is wrapped only on a terminal, so that `grep` finds whole sentences. IDs and commands are never wrapped, because
+the line break would be copied with them.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from journal._support.redaction import escape
+from journal.cli.tables import Prose, wrap
+
+Facts = Mapping[str, str | None]
+"""Values by their labels. An empty value is left out, and only `Prose` is wrapped."""
+
+_COLUMNS_MAX: Final = 80
+"""Longer lines are hard to read, even in a wide window."""
+_INDENT: Final = "  "
+_COMMAND_INDENT: Final = "      "
+_LABEL_COLUMNS: Final = 9
+
+
+def print_section(title: str, facts: Facts | None = None) -> None:
+    """Start a section."""
+    print(f"\n{escape(title)}")
+    print_facts(facts or {})
+
+
+def print_facts(facts: Facts) -> None:
+    """Print each value after its label, aligned with the other values."""
+    for label, value in facts.items():
+        if value:
+            print_values(label, [value])
+
+
+def print_values(label: str, values: Iterable[str]) -> None:
+    """Print a fact that has several values, one below the other."""
+    prefix = f"{_INDENT}{label + ':':{_LABEL_COLUMNS}} "
+    for value in values:
+        if isinstance(value, Prose):
+            print_wrapped(value, prefix)
+        else:
+            print(prefix + escape(value))
+        prefix = " " * len(prefix)
+
+
+def print_paragraph(text: str, *commands: str) -> None:
+    """Print a paragraph after a blank line, followed by the commands that it introduces."""
+    print()
+    print_text(text, *commands)
+
+
+def print_text(text: str, *commands: str) -> None:
+    """Print a paragraph and its commands directly below the previous line, which is usually a title."""
+    print_wrapped(text, _INDENT)
+    for command in commands:
+        print(_COMMAND_INDENT + escape(command))
+
+
+def print_steps(steps: Iterable[str]) -> None:
+    """Print a numbered list."""
+    for number, step in enumerate(steps, start=1):
+        print_wrapped(step, f"{_INDENT}{number}. ")
+
+
+def print_wrapped(text: str, prefix: str = "") -> None:
+    """Print prose after a prefix, and align any further lines with the first."""
+    lines = [escape(text)]
+    if sys.stdout.isatty():
+        columns = min(shutil.get_terminal_size().columns, _COLUMNS_MAX)
+        lines = wrap(escape(text), columns - len(prefix))
+    for line in lines:
+        print(prefix + line)
+        prefix = " " * len(prefix)

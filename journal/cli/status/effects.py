@@ -1,0 +1,168 @@
+"""The sections about uncertain, hung and duplicate effects, and about permanent failures."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections import defaultdict
+from typing import Final
+
+from journal._effects.after_restore import logged_effects
+from journal._operator.reports.effect_states import state_of
+from journal.admin import Duplicate, EffectDetail, Status
+from journal.cli import common
+from journal.cli.effects import duplicate_row, read_listed
+from journal.cli.sections import Facts, print_facts, print_paragraph, print_section, print_text, print_values
+from journal.cli.status import resolutions
+from journal.cli.status.report import Report, format_moment, shorten
+from journal.values import EffectEvent
+from journal.values.admin import RunningCall
+
+_PERMANENT_FAILURES_MAX: Final = 3
+"""Most permanent failures, such as declined cards, don't need an operator."""
+_UNCERTAIN_MAX: Final = 500
+"""The most uncertain effects that are grouped without `--full`, because each takes several reads."""
+
+
+def print_problems(report: Report, status: Status) -> None:
+    """Print a section for each kind of effect that needs an operator."""
+    if status.uncertain:
+        _print_uncertain(report, status.uncertain)
+    if status.hung_effects:
+        _print_hung(report, status)
+    if status.duplicates:
+        _print_duplicates(report)
+    if status.refused_in_a_row:
+        _print_repeated_failures(report, status.refused_in_a_row)
+
+
+def print_permanent_failures(report: Report, consumer: str, failures: list[EffectEvent]) -> None:
+    """Print the first of a consumer's permanent failures."""
+    print_section(f"Permanent failures in {consumer!r} ({len(failures):,}, not retried)")
+    shown = []
+    for failure in report.entries(failures, _PERMANENT_FAILURES_MAX):
+        effect = read_listed(report.admin, failure.key)
+        facts = {
+            "Effect": common.format_key(failure.key),
+            "Failed": format_moment(failure.at),
+            "Error": shorten(failure.error),
+            "Group": effect.group if effect else None,
+        }
+        print_facts(facts)
+        if logged_effects.has_lost_success(report.store, failure.key):
+            print_text("The old logs show that it succeeded later, but a restore has lost that record.")
+        if effect:
+            shown.append(effect)
+    report.advise_on(shown)
+    commands = [report.command("show", effect.record.key) for effect in shown]
+    print_paragraph("To see an effect's history, and how to resend it:", *commands)
+
+
+def running_facts(effect: RunningCall, now: int) -> Facts:
+    """Describe an effect that a process is running."""
+    return {
+        "Effect": common.format_key(effect.key),
+        "Running": common.format_duration(now - effect.started_at),
+        "Process": effect.worker or "has just stopped",
+    }
+
+
+def _print_repeated_failures(report: Report, names: list[str]) -> None:
+    print_section("Repeated permanent failures")
+    print_values("Effects", [f"{name!r} (ten in a row)" for name in names[: report.limit]])
+    report.print_omitted(len(names))
+    print_paragraph(
+        "Check for a common cause, such as an expired API key. "
+        "This alarm ends when the effect succeeds, for example for a test order. "
+        "If a failure wasn't handled by on_permanent_failure, resolving or dismissing it ends the alarm too."
+    )
+
+
+def _print_uncertain(report: Report, count: int) -> None:
+    print_section(f"Uncertain effects ({count:,})")
+    for group in report.entries(_read_uncertain_groups(report)):
+        size = common.format_count(len(group), "effect")
+        print_facts({"Group": f"{group[0].group} ({size})", "Error": shorten(group[0].cause)})
+        print_values("Effects", [_describe_uncertain(effect) for effect in group[: report.limit]])
+        report.print_omitted(len(group))
+        report.advise_on(group)
+        resolutions.print_for_group(report, group)
+    report.print_omitted(count, _UNCERTAIN_MAX)
+
+
+def _read_uncertain_groups(report: Report) -> list[list[EffectDetail]]:
+    admin = report.admin
+    effects = admin.attention(limit=None) if report.is_full else admin._shown_attention(_UNCERTAIN_MAX)  # noqa: SLF001 - it reads less
+    groups: defaultdict[str, list[EffectDetail]] = defaultdict(list)
+    for effect in effects:
+        groups[effect.group].append(effect)
+    return list(groups.values())
+
+
+def _describe_uncertain(effect: EffectDetail) -> str:
+    """Return an effect's key, with whatever the key and the section's title don't already say."""
+    notes = []
+    key = effect.record.key
+    key_parts = key if isinstance(key, tuple) else (key,)
+    if effect.op_id and effect.op_id not in key_parts:
+        notes.append(f"event {effect.op_id!r}")
+    if state_of(effect) != "uncertain":
+        notes.append(state_of(effect))
+    if not effect.may_have_happened:
+        notes.append("did not happen; no caller is left to repeat it")
+    elif effect.was_resent:
+        notes.append("sent again since it was resolved")
+    return f"{effect.call} ({'; '.join(notes)})" if notes else effect.call
+
+
+def _print_hung(report: Report, status: Status) -> None:
+    print_section(f"Hung effects ({len(status.hung_effects):,})")
+    for effect in report.entries(status.hung_effects):
+        print_facts(running_facts(effect, status.at))
+        report.advise(
+            "Restart the process, so that the effect can't send anything more, and give its requests a timeout. "
+            "Then check with the provider whether the effect happened."
+        )
+        resolutions.print_for_effect(report, effect.key)
+
+
+def _print_duplicates(report: Report) -> None:
+    duplicates = report.admin.duplicates()
+    repeated = [each for each in duplicates if each.effect.record.phase != "failed"]
+    late = [each for each in duplicates if each.effect.record.phase == "failed"]
+    print_section(f"Duplicate effects ({len(duplicates):,})")
+    if shown := repeated[: report.limit]:
+        common.print_table([duplicate_row(each) for each in shown])
+        report.print_omitted(len(repeated))
+        _print_acknowledge_commands(report, shown)
+    if repeated and late:
+        print()
+    for success in report.entries(late):
+        _print_late_success(report, success)
+
+
+def _print_late_success(report: Report, late: Duplicate) -> None:
+    record = late.effect.record
+    is_handled = state_of(late.effect) == "handled"
+    facts = {
+        "Effect": late.effect.call,
+        "Outcome": f"succeeded after it was {'compensated' if is_handled else 'recorded as failed'}",
+        "Result": common.format_json(late.result),
+    }
+    print_facts(facts)
+    if is_handled:
+        _print_acknowledge_commands(report, [late])
+        return
+    options = f"--accepted {shlex.quote(json.dumps(late.result))} --at {record.position} --reason 'succeeded late'"
+    print_paragraph(
+        "If its event was dismissed, check whether to undo the effect. To record the success:",
+        report.command("resolve", record.key, options),
+    )
+
+
+def _print_acknowledge_commands(report: Report, duplicates: list[Duplicate]) -> None:
+    commands = [
+        report.command("effects acknowledge", each.effect.record.key, f"--at {each.position} --reason undone")
+        for each in duplicates
+    ]
+    print_paragraph("Undo the extra success at the provider, for example by a refund. Then acknowledge it:", *commands)

@@ -1,0 +1,70 @@
+"""The sections about a restore."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from journal._operator.reports import missing_effects
+from journal._operator.reports.restore_steps import RESTORE_STEPS
+from journal.admin import Status
+from journal.cli import common
+from journal.cli.sections import print_paragraph, print_section, print_steps, print_text
+from journal.cli.status.report import Report, format_moment
+from journal.values.admin import UnconfirmedRestore
+
+
+def print_progress(report: Report, status: Status) -> None:
+    """Print how far a restore has come, and what to do next."""
+    if status.restore:
+        _print_unconfirmed(report, status.restore)
+    if status.look_up_until:
+        print_section("The journal was restored")
+        print_text(f"Until {format_moment(status.look_up_until)}, new effects are looked up before they run.")
+    if status.can_pass_logged:
+        print_section("Consumers stop at each effect that the old logs show as succeeded")
+        print_text(
+            "To resolve those effects together, first let the consumers and recover() continue past them. "
+            "Do so only if no new event has the ID of a lost one, and no effect needs a lost result:",
+            f"journal store confirm-restored {report.path} --pass-logged --reason 'in the old logs'",
+        )
+
+
+def _print_unconfirmed(report: Report, restore: UnconfirmedRestore) -> None:
+    facts = {"Detected": format_moment(restore.at), "Blocked": "all effects and timers, until you confirm the restore"}
+    print_section("Unconfirmed restore", facts)
+    print_paragraph(
+        "The journal is a restored copy, and may have lost its latest records. You need your service's logs since the "
+        "backup, because an effect without a reconcile function will run again unless those old logs name it."
+    )
+    print_paragraph("To finish the restore:")
+    print_steps(RESTORE_STEPS)
+    print_paragraph(
+        "Start with this dry run. Add --logs and your log files to list the lost requests. "
+        "When you are ready to confirm, replace --dry-run with a --reason.",
+        f"journal store confirm-restored {report.path} --dry-run",
+    )
+
+
+def print_missing(report: Report, status: Status) -> None:
+    """Print the effects that may have happened according to the old logs, but that the journal lacks."""
+    if not status.missing_effects:
+        return
+    print_section(f"Missing since the restore ({status.missing_effects:,})")
+    rows = islice(missing_effects.read_missing(report.store), report.limit)
+    common.print_table([_missing_row(missing_effects.describe(report.store, row)) for row in rows])
+    report.print_omitted(status.missing_effects)
+    if status.is_catching_up or status.restore_unconfirmed:
+        print_paragraph("Consumers may still redo these effects. Check again before you undo any of them.")
+        return
+    print_paragraph(
+        "The old logs show that these effects may have happened. Repeat their requests, and make sure that their "
+        "consumers are running. If an effect can't be redone, undo it at the provider or decide to keep it."
+    )
+    print_paragraph(
+        "Then acknowledge them all, or replace --lost with the key of one effect:",
+        f"journal effects acknowledge {report.path} --lost --reason 'checked the provider'",
+    )
+
+
+def _missing_row(effect: dict[str, str]) -> common.Row:
+    return {"outcome": effect["outcome"], "idempotency key": effect["idempotency_key"], "effect": effect["key"]}
