@@ -8,10 +8,13 @@ Each public call has a module here:
     project         `project`: each round applies one of the `pages` to a read model
 
 For the last two, `loop` owns the cursor, waits for events and retries a failed round, until `control` stops it.
+`results` implements `Journal.result`, with which an event's code reads the outcome of an earlier effect.
+
+This package does no I/O of its own. Its generators yield requests, which `journal._runtime` performs.
 
 Each folder imports only from those below it:
 
-    concurrent  the consumer whose failures hold up only their own streams
+    concurrent  the consumer whose failures block only their own streams
     events      reads events, and calls the effect protocol
     repairs     what skip, retry, dismiss, move and resolve store
     progress    what is saved about a cursor, and which call may write it

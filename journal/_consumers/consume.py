@@ -59,10 +59,13 @@ class EffectConsumer(Consumer):
             yield from Read(actions.read, is_long=True)
             self._has_read_actions = True
             if actions.index.count > 0:
-                yield from Read(self._cursor.check)  # One of those actions may have moved the cursor.
+                # An operator may have moved the cursor after we claimed it, but before we read the actions. The fence
+                # only catches later actions, so without this check we would run effects from the old position.
+                yield from Read(self._cursor.check)
         if actions.is_paused:
             yield from self._drain_while_paused()
-        if not self._rounds.has_retries():  # Otherwise new events must still wait for those.
+        # Keep `read_through` while there are retries, because it is what makes new events wait for them.
+        if not self._rounds.has_retries():
             yield from self._cursor.stop_deferring()
         stop = yield from self._rounds.advance(is_first=is_first)
         if isinstance(stop, RememberedStop):

@@ -16,7 +16,7 @@ class Control:
     """The state that a consumer shares with its caller.
 
     Attributes:
-        on_start: Called once the cursor exists, and then cleared. While it is set, the consumer retries no error.
+        on_start: Called once the cursor exists, and then cleared. Until then, errors are raised rather than retried.
         stop_by: When to give up waiting for the consumer's end, by `Context.monotonic`.
         thread: The ID of the thread that runs the consumer, and that therefore must not block until its end.
         watch: What the consumer has last waited for.

@@ -132,7 +132,8 @@ class Consumer(ABC):
             yield from self._cursor.claim()
         else:
             self._cursor.check_usable(row)
-        # Timers start only now. A new cursor that starts at the end would pass any events that they had appended.
+        # Start the timers only once the cursor exists. Otherwise a timer could append its event first, and a new cursor
+        # with start="end" would begin after that event and never run its effects.
         yield from record_hooks(self._ctx, self._hooks)
         self._ctx.start_timers()
         on_start = self.control.on_start
@@ -196,7 +197,9 @@ class Consumer(ABC):
                 deadline = self._ctx.monotonic() + self._idle_seconds
             watch = Watch(keys=keys, after=seen, cursor_key=cursor.key, cursor=cursor.row, deadline=deadline)
             self.control.watch = watch
-            if not self.control.is_stopping():  # An earlier `stop` could not wake this watch.
+            # Avoid a lost wakeup. `Control.stop` sets its flag and then wakes `control.watch`. If another thread called
+            # it just before the assignment above, it woke the old watch, and we would sleep through the shutdown.
+            if not self.control.is_stopping():
                 yield from waiting.wait_or_drain(self._ctx, self._hooks, watch)
 
     def _head_if_idle(self, seen: int, reader: _store.Reader) -> int | None:
@@ -205,7 +208,9 @@ class Consumer(ABC):
         event_reads = reading.Scan(reader, cursor.stream, seen).reads_of_first()
         reader = _store.read_ahead(reader, cursor.check, reading.head, *event_reads)
         cursor.check(reader)
-        head = reader.head()  # A head that is newer than the search for events could be past an unread one.
+        # Read the head before searching for events. Otherwise a writer could append between the search and this read,
+        # and the caller could move the cursor past an event that it has never seen.
+        head = reader.head()
         if head != seen and has_unread(reader, cursor.stream, seen):
             return None
         return head

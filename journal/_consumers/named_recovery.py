@@ -92,7 +92,8 @@ class _Recovery(EffectRounds):
         while True:
             with contextlib.suppress(RoundAbortedError):
                 yield from self._load()
-                # Timers fire only now. A new cursor that starts at the end would pass their events.
+                # Fire the timers only after `_load` has created the cursor. With start="end", a cursor that was created
+                # afterwards would begin after their events, and never run their effects.
                 yield from permission.record_hooks(self._ctx, self._hooks)
                 if (yield from Read(polling.has_timers, is_hint=True)):
                     yield from polling.fire_before_recovery(self._ctx, self._hooks, deadline)
@@ -103,7 +104,11 @@ class _Recovery(EffectRounds):
                     return Settled(cursor.position, stop, stream=cursor.stream, **self._counts)
 
     def _load(self) -> Steps[None]:
-        """Read the cursor's actions first, so that its position is never older. Create the cursor if it is new."""
+        """Read the cursor's actions and then its position. Create the cursor if it is new.
+
+        In the other order, an operator could move the cursor between the two reads. We would then have the old position
+        with an up-to-date fence, and nothing would stop us from running the events that the move passed.
+        """
         yield from Read(self.actions.read, is_long=True)
         must_exist = not self._may_create
         self._may_create = False
@@ -123,7 +128,10 @@ class _Recovery(EffectRounds):
         except Exception as error:
             if isinstance(error, CompactedCursorError):
                 saved = yield from Read(self._cursor.check)
-                if saved.cursor > self._cursor.position:  # Another call has handled the events that are gone.
+                # Another call with this name may have overtaken us and saved the cursor, after which a compaction
+                # deleted the events. Nothing is lost then, so continue from its position instead of saving a false
+                # failure.
+                if saved.cursor > self._cursor.position:
                     raise CursorChangedError from None
             if not is_outage(self._ctx, error):
                 yield from self._save_failure(error)
@@ -178,7 +186,11 @@ class _Recovery(EffectRounds):
         return ending
 
     def _check_no_new_action(self, reader: _store.Reader) -> None:
-        """Raise if another call may have finished the retry before the cursor was read."""
+        """Raise `CursorChangedError` if an action was stored since `_load` read them.
+
+        Another call may have finished this retry between our reads of the actions and of the cursor. The row would look
+        current, and we would name this handle as the owner of a retry that is no longer queued.
+        """
         (action,) = reader.get([self.actions.fence])
         if action is not None:
             raise CursorChangedError

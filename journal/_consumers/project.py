@@ -50,7 +50,7 @@ class Projection(Consumer):
         """Add events to the read model, and set the cursor's `position` to the new checkpoint."""
 
     def _create_cursor(self) -> Steps[None]:
-        """Refuse a read model that needs deleted events. Its cursor could never move, and would stop all deletion."""
+        """Create the cursor, unless the read model needs deleted events. It would then block compaction for ever."""
         stream = self._cursor.stream
         if (yield from Read(partial(read_last_dropped, stream=stream))):
             checkpoint = yield from self._with_lease(self._read_checkpoint())
@@ -85,10 +85,14 @@ class Projection(Consumer):
         try:
             events = yield from Read(partial(self._read_events, before), is_long=True)
         except (CompactedCursorError, InvalidOperationError):
-            cursor.position = before  # Otherwise `wait_for_cursor` would take an emptied read model for current.
+            # Someone may have emptied the read model since we saved the cursor. Move the cursor back even though we
+            # can't refill it, or `wait_for_cursor` would tell its callers that the empty tables are up to date.
+            cursor.position = before
             raise
         cursor.position = max(cursor.position, before)
-        if events and events[0].position <= cursor.position:  # The read model has lost events. Protect them again.
+        # The read model has lost events, for example in a rebuild. Save the lower cursor before applying them again, or
+        # a compaction in another process could delete the ones that we haven't reached yet.
+        if events and events[0].position <= cursor.position:
             cursor.position = before
             yield from cursor.save()
 
@@ -101,7 +105,9 @@ class Projection(Consumer):
 
     def _read_events(self, after: int, reader: _store.Reader) -> list[Committed]:
         events = self._pager.read(reader, self._hooks.schema, self._cursor.stream, after)
-        self._cursor.check(reader)  # Otherwise the checkpoint may be that of a new owner.
+        # Check the cursor after reading the checkpoint. Another process may have taken over in the meantime, and be
+        # applying the events after that same checkpoint. We would then both apply them.
+        self._cursor.check(reader)
         return events
 
 

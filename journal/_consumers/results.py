@@ -58,7 +58,9 @@ def _read_accepted(ctx: Context, key: Key, encoded_key: bytes, reader: Reader) -
     if not is_final:  # A retry can follow any other failure, even an operator's.
         raise EffectUnresolvedError(key, "no-result", record, error, _IS_UNFINISHED)
     restore = read_restored(reader)
-    if restore is not None and not restore.confirmed_at:  # The backup may lack an operator's resend.
+    # An operator may have resent the effect successfully after the backup was taken. Until the restore is confirmed we
+    # can't tell, and reporting the old failure could make the caller compensate for an effect that has happened.
+    if restore is not None and not restore.confirmed_at:
         raise EffectUnresolvedError(key, "restored", record)
     if _may_have_succeeded(reader, key, state):
         raise EffectUnresolvedError(key, "no-result", record, error, _IS_IN_DOUBT)

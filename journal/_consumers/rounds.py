@@ -62,15 +62,20 @@ class EffectRounds:
     def create_cursor(self) -> Steps[None]:
         """Create the cursor of a new name, at the position that `start` selects."""
         cursor = self._cursor
-        yield from outbox.drain(self._ctx, self._hooks)  # These events are from the past too.
+        # Drain the outbox before reading the head. Events that were enqueued before this call would otherwise land
+        # after a cursor with start="end", and their effects would run.
+        yield from outbox.drain(self._ctx, self._hooks)
         position = 0
         if self._start == "end":
             position = int((yield from Read(reading.head)))  # A `Cursor` cannot be stored.
             if restore := (yield from unconfirmed_restore(self._ctx)):
-                position = restore.head  # The restore may have lost the cursor.
+                # The cursor may have been created after the backup, and lost in the restore. Starting at the current
+                # head would pass the requests that an operator has resubmitted since, and lose their effects.
+                position = restore.head
         elif self._start == "beginning":
             yield from Read(partial(check_beginning, name=cursor.name, stream=cursor.stream))
-        # Another process may have created the cursor, and then appended the first event.
+        # Look for the cursor again after finding events. Another process may have created it and appended the first
+        # event since we last looked, and we would fail to start although the name is no longer new.
         elif (
             yield from Read(lambda store: has_had_events(store, cursor.stream) and not cursor.read(store), is_long=True)
         ):
@@ -103,7 +108,7 @@ class EffectRounds:
                 return RESTART
 
     def has_retries(self) -> bool:
-        """Return whether any skipped event can run, or may hold up others."""
+        """Return whether any skipped event can run, or may block others."""
         return bool(self._retries())
 
     def _may_have_followers(self) -> bool:
@@ -111,7 +116,7 @@ class EffectRounds:
         return self._cursor.row.read_through is not None
 
     def _retries(self) -> frozenset[int]:
-        """Return the skipped events that can run or hold up others. Mostly, a failed retry holds up only retries."""
+        """Return the skipped events that can run or block others. A failed retry usually blocks only other retries."""
         index = self.actions.index
         return index.queued | index.failed if index.queued or self._may_have_followers() else frozenset()
 
@@ -138,7 +143,9 @@ class EffectRounds:
         if cursor.position < min(cursor.row.read_through or 0, through):
             read = partial(deferred.settled_through, name=cursor.name, row=cursor.row, cursor=cursor.position)
             position = yield from Read(read, is_long=True)
-            yield from Read(cursor.check)  # Otherwise the rows may have become void, and some may be gone.
+            # Check the cursor after reading the deferred rows, not before. An operator's rewind deletes them, and if it
+            # came between the check and the read, we would move past events that are still waiting.
+            yield from Read(cursor.check)
             cursor.position = min(position, through)
 
     def _remembered_stop(self) -> Steps[Stop | None]:
@@ -193,8 +200,9 @@ class EffectRounds:
         if stop is not None:  # The round goes on, so its caller never learns of this failure.
             failures.report(self._ctx, name, stop)
         is_running_elsewhere = stop is not None and stop.reason == "in_flight"
-        # A stored result would stop another call with this name before its later effects. A consumer stores one
-        # anyway, because its round may never end, and nothing would then bring it back to a queued retry.
+        # Another call with this name is in the middle of the same retry. If we stored "failed" now, that action would
+        # trip its fence, and the event's later effects wouldn't run. A consumer stores the result anyway, because its
+        # round may never end, and nothing would then bring it back to a queued retry.
         if is_running_elsewhere and isinstance(self._cursor, SharedCursor):
             return None
         key = None if stop is None or stop.key is None else encode_key(stop.key)
@@ -207,6 +215,8 @@ class EffectRounds:
             row = self._cursor.read(reader)
             if row is not None and row.kind == RECOVER_KIND:  # See `SharedCursor.begin_retry`.
                 row = replace(row, owner=0)
+            # An operator may have dismissed or resent the event during the attempt. Our result would override that
+            # newer request, so store it only if the last action is still the one that we ran.
             return (result, row) if last == due else None
 
         yield from cursor_actions.commit(name, choose, restored_at, {name: self.actions.index})
@@ -217,7 +227,7 @@ class EffectRounds:
         return resolutions.find_unfinished(reader, self._cursor.name, position, keys)
 
     def _attempt(self, position: int, due: ActionRow) -> Steps[tuple[bool, Stop | None]]:
-        """Run one event. Return whether all its effects have settled without a refusal, and any stop."""
+        """Run one event. Return whether all its effects have settled without a permanent failure, and any stop."""
         options = replace(self._options, stream=due.stream, progress=None)
         try:
             settled, walk = yield from self._walk(position - 1, position, options, is_retry=True)

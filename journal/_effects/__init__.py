@@ -1,5 +1,7 @@
 """Effects and steps: running them at most once, and reading what happened.
 
+This package does no I/O of its own. Its generators yield requests, which `journal._runtime` performs.
+
 An effect's state is its last record, a `StoredEffectEvent` in the log. Each record links to the one before it, so the
 records of a key form its history. These index tables of `journal._store` point to the records:
 
@@ -29,8 +31,8 @@ Consider `effect("mail-7", run=send, reconcile=find)`:
 7. If the store is unavailable in step 3, `late_records` commits the outcome afterwards. If another host has ended the
    intent in the meantime, the outcome goes to `LATE_OUTCOMES`.
 
-An idempotent effect runs again instead of step 6. If it is then refused with a `permanent` exception, the first attempt
-may still have succeeded. So the refused attempt is only released, and the lookup decides whether the failure is final.
+An idempotent effect runs again instead of step 6. If the retry raises a `permanent` exception, the first attempt may
+still have succeeded. The retry is therefore only released, and the lookup decides whether the failure is final.
 
 Start reading at `protocol`. It uses these modules:
 
@@ -45,7 +47,8 @@ Start reading at `protocol`. It uses these modules:
     endings             ends an attempt whose outcome is unknown or cannot be recorded
     ledger              defines the allowed transitions, and builds their writes
 
-`restore` keeps effects from running twice after a restore has lost their records.
+`after_restore` keeps effects from running twice after a restore has lost their records. `tombstones` handles the keys
+of pruned effects.
 
 `steps` records steps. `reading` answers queries. `duplicates` finds the effects that ran again, or were recorded as
 failed, before an earlier attempt reported its success.

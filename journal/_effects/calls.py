@@ -53,10 +53,11 @@ class EffectCall(msgspec.Struct):
         is_undeclared: Whether the effect counts as idempotent only because its `Intent` declares nothing.
         is_compensation: Whether the intent comes from the `on_permanent_failure` of another.
         consumer: The name of the consumer that makes the call, if any.
-        fence: The key of a row that must be absent when an intent is committed. See `consumers.repairs.cursor_actions`.
+        fence: The key of a row that must be absent when an intent is committed. See
+            `journal._consumers.repairs.cursor_actions`.
         event: The event at `event_position`, if `recover` or a consumer makes the call.
-        event_key: The event's key in `IDENTITIES`, if an intent needs that row. `forget_events` deletes the row
-            together with the event's effects, which then look new to a slow `recover`.
+        event_key: The event's key in `IDENTITIES`, if an intent needs that row. `forget_events` may delete the event
+            and its effects after a slow `recover` has read it. Without this guard, they would look new and run again.
         on_missing_event: Called with `event_position` if that row is gone. It raises, unless a failover has lost it.
         trace_ids: Those of the event that caused the effect. If there are none, it inherits those of its caller.
         ruled_out: The `RestoredRow.version` at which a lookup last found nothing, and whether the provider's

@@ -36,7 +36,7 @@ def _was_cleared(reader: Reader, late: Row[StoredEffectEvent], state: Row[Stored
 
 
 def _was_adopted(reader: Reader, late: Row[StoredEffectEvent], state: Row[StoredEffectEvent]) -> bool:
-    """Return whether an operator has answered a late success by changing a failed effect to accepted."""
+    """Return whether an operator has responded to a late success by changing a failed effect to accepted."""
     is_resolved = state.record.phase is records.ACCEPTED and state.record.via is records.VIA_RESOLVE
     if not is_resolved or state.position < late.position:
         return False

@@ -53,7 +53,9 @@ def release(
     """Release the intent and raise `EffectUnresolvedError`. If another outcome was recorded meanwhile, use that."""
     released = yield from end_intent(progress, RELEASED, reason, error)
     if released is None:
-        if reason == ledger.UNCONFIRMED:  # The other outcome may be that of a lookup that has found this refusal.
+        # Someone else recorded an outcome while this attempt ran. It may come from a lookup that mistook our failed
+        # request for a success, so add the failure to the history, where it would otherwise be missing.
+        if reason == ledger.UNCONFIRMED:
             return (yield from after_conflict(progress.call, started, "outcome-unrecorded", error, FAILED))
         has_happened = reason == "proof-rejected" and advice is None
         return (yield from after_conflict(progress.call, started, reason, error, ACCEPTED if has_happened else None))
@@ -68,7 +70,7 @@ def release(
 def delay_handler(progress: Progress, failure: Exception, commit_error: Exception) -> Steps[State]:
     """Keep a permanent failure that could not be recorded as handled, and raise `EffectUnresolvedError`.
 
-    The store refuses that record for as long as an older release has the journal open, which can outlast this process.
+    The store rejects that record for as long as an older release has the journal open, which can outlast this process.
     It does accept a release, and the next call turns that into the handled failure.
     """
     released = yield from end_intent(progress, RELEASED, ledger.HANDLER_PENDING, failure)
@@ -178,7 +180,8 @@ def end_intent(progress: Progress, phase: Phase, reason: _Reason, error: BaseExc
         state = ledger.state_after((yield from Decision(end)))
         is_unrecorded_failure = state is None and phase is FAILED
         if is_unrecorded_failure and intent is not None:
-            # An operator or another host may have recorded the effect as uncertain.
+            # An operator or another host may have marked the effect as uncertain before we could withdraw its intent.
+            # Only we know that it never ran. Add that as a late record, or the attempt would seem to be unfinished.
             late_records.postpone(ctx, intent, ending(Row(b"", 0, intent)))
     except Exception as failure:  # noqa: BLE001 - the caller raises the error that came first
         state = progress.started
@@ -187,7 +190,8 @@ def end_intent(progress: Progress, phase: Phase, reason: _Reason, error: BaseExc
         if intent is not None and can_commit_later:
             late_records.postpone(ctx, intent, ending(Row(b"", 0, intent)))
         elif state is not None and phase is RELEASED:
-            # Other processes see the intent as in flight until this handle closes.
+            # The store still has an open intent with a live owner, so other processes will wait until this handle
+            # closes. Remember the release, or our own next call would mistake the attempt for a crash.
             ctx.unrecorded[progress.call.encoded_key] = ending(state)
         yield Log("warning", "effect_unresolved", {"key": progress.call.key, "reason": reason, "error": text})
     progress.open_intent = None

@@ -14,10 +14,10 @@ FailureKind = Literal["permanent", "not-performed"]
 def classify(
     error: Exception, *, permanent: tuple[type[Exception], ...], not_performed: tuple[type[Exception], ...]
 ) -> FailureKind | None:
-    """Return the kind of refusal if an exception from an effect's function proves that the attempt did nothing."""
+    """Return the kind of failure if an exception from an effect's function proves that the attempt did nothing."""
     if is_nested(error):
         return None
-    if has_mark(error, UNSENT):  # No provider has refused anything, even if `permanent` lists this type.
+    if has_mark(error, UNSENT):  # The request never reached a provider, even if `permanent` lists this type.
         return "not-performed"
     is_listed = isinstance(error, permanent) and may_be_permanent(type(error)) and not is_misuse(error)
     if is_listed and not has_mark(error, CALLER_REFUSED):

@@ -77,6 +77,8 @@ def new_event(progress: Progress, state: State | None) -> StoredEffectEvent:
 def record(progress: Progress, state: State | None, entries: list[StoredEffectEvent]) -> Steps[Receipt | Conflict]:
     """Commit `entries`, the last of which is an intent. Set `progress.started`, unless `state` is out of date."""
     yield from _check_no_late_success(progress.call, state)
+    # Set this before the commit. If an interrupt arrives while we wait, the intent may still be stored, and
+    # `endings.clean_up` has to end it. Other processes would otherwise wait for an attempt that nobody is running.
     progress.open_intent = entries[-1]
     write = _guarded(progress, advance(state, entries))
     result = yield from write
@@ -84,7 +86,9 @@ def record(progress: Progress, state: State | None, entries: list[StoredEffectEv
     if progress.started is None:
         progress.open_intent = None
         if isinstance(result, Conflict) and result.rows.get(progress.call.fence):
-            raise CursorChangedError  # An operator has acted on the cursor.
+            # An operator has acted on the cursor since the consumer read this event, perhaps to skip it. The consumer
+            # has to read that action first, or it could run an effect that the operator has just ruled out.
+            raise CursorChangedError
         yield from check_event(progress.call, write, result)
     return result
 
@@ -96,7 +100,9 @@ def record_with(progress: Progress, outcome: Write) -> Steps[Receipt | None]:
     then commit `outcome` alone.
     """
     call, state = progress.call, progress.last_seen
-    if call.ctx.unsent:  # One of these outcomes may belong to this effect, and must be committed first.
+    # An earlier attempt of this effect may have succeeded during an outage, with its outcome still queued in memory.
+    # Starting now could repeat the effect. Leave it to `protocol.settle`, which commits that outcome first.
+    if call.ctx.unsent:
         return None
     if state is not None and not _can_restart(call, state.record):
         return None

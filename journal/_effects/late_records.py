@@ -1,4 +1,4 @@
-"""Records that reach the store late, because its server or mirror was unavailable, or their attempt was given up."""
+"""Records that reach the store late, because it was unavailable or someone else had already ended their attempt."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
 
     def decide(reader: _store.Reader, _: object) -> _store.Write:
         write = _store.Write(space_class=_store.SpaceClass.OUTCOME)
-        # If another thread has sent it, the key may already have a new intent with the same fields.
+        # The background retry and a call for the same key can both submit this record. After the first commit, the call
+        # may record a new intent with identical fields, and a second commit would end that running attempt.
         if id(unsent) in ctx.unsent:
             try:
                 state = read_state(reader, intent.key)
@@ -73,7 +74,8 @@ def _is_unreported(reader: _store.Reader, state: _store.Row[StoredEffectEvent] |
     """Return whether a record tells how an attempt has ended, and the history lacks it."""
     intent, ending = unsent
     entries = [row.record for row in read_events(reader, state)] if state else []
-    # If a withdrawn intent was never committed, its number may belong to another attempt, which did run.
+    # The withdrawn intent may never have been committed, and a later call may have run under the same attempt number.
+    # Recording the withdrawal then would claim that this later attempt never ran.
     is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in entries)
     is_recorded = any(entry == replace(ending, previous=entry.previous) for entry in entries)
     return is_outcome and not is_recorded and not any(reader.get(_store.index_keys(_as_late(ending))))

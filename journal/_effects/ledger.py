@@ -29,7 +29,7 @@ NOT_STARTED: Final = "not-started"
 """The reason of a `failed` record whose intent was withdrawn before it ran."""
 
 PERMANENT_FAILURE: Final = "refused"
-"""The reason of a refusal that proves nothing about an earlier attempt, and of an uncertain outcome after one."""
+"""The reason of a permanent failure that may hide an earlier success, and of an uncertain outcome after it."""
 
 UNCONFIRMED: Final = "refusal-unconfirmed"
 """The reason of a release after a `permanent` exception, which is final only if a lookup raises `NotPerformed`."""
@@ -98,14 +98,14 @@ def restart(
     """Return the intent for another attempt. `last` is the key's latest record, which is stored at `position`.
 
     `first` is the new intent, built as if the key had no history. The result adds that history, such as the attempts.
-    An idempotency `window` starts again if the earlier attempts were refused, so long ago that the provider has
-    forgotten them.
+    The idempotency `window` starts again if the earlier attempts certainly failed, and so long ago that the provider
+    has forgotten them.
     """
     check_transition(last.phase, first.phase, first.guarantee, None)
     if last.phase is records.CLEARED:
         return msgspec.structs.replace(first, previous=position)
-    is_permanent_failure = last.via is records.VIA_RUN and not may_have_happened(last)
-    is_forgotten = is_permanent_failure and 0 < window <= first.at - last.at
+    has_certainly_failed = last.via is records.VIA_RUN and not may_have_happened(last)
+    is_forgotten = has_certainly_failed and 0 < window <= first.at - last.at
     return msgspec.structs.replace(
         first,
         previous=position,
@@ -260,12 +260,12 @@ def may_have_happened(entry: records.StoredEffectEvent) -> bool:
 
 
 def is_found(entry: records.StoredEffectEvent) -> bool:
-    """Return whether an uncertain effect has a result that its lookup found after a restore or a refusal."""
+    """Return whether an uncertain effect has a result that its lookup found after a restore or a permanent failure."""
     return entry.phase is records.UNCERTAIN and bool(entry.proof)
 
 
 def is_found_after_refusal(entry: records.StoredEffectEvent) -> bool:
-    """Return whether an effect's lookup has found a result that may be a success or the refused attempt."""
+    """Return whether an effect's lookup has found a result that may be a success or the request that failed."""
     return is_found(entry) and needs_operator(entry)
 
 
@@ -289,7 +289,7 @@ def has_succeeded(entry: records.StoredEffectEvent) -> bool:
 
 
 def is_unconfirmed_failure(entry: records.StoredEffectEvent) -> bool:
-    """Return whether an effect was refused for good, but its lookup has yet to rule out an earlier success."""
+    """Return whether an effect failed permanently, but its lookup has yet to rule out an earlier success."""
     return entry.phase is records.RELEASED and entry.reason == UNCONFIRMED
 
 

@@ -97,7 +97,7 @@ def look_up(
     if logged_effects.is_acknowledged(call.logged):  # No answer of the lookup would change this.
         return (yield from _record(lookup, _doubted(lookup, "acknowledged-lost")))
     if lost_failure is not None:
-        # Record the refusal again. The caller reads it, and continues as if the journal had never been restored.
+        # Record the failure again. The caller reads it, and continues as if the journal had never been restored.
         unconfirmed = follow(attempt, RELEASED, lookup.asked_at, reason=ledger.UNCONFIRMED, error=lost_failure)
         yield from _record(lookup, unconfirmed)
         return None
@@ -105,7 +105,8 @@ def look_up(
         return (yield from _not_found(lookup, None))
     has_crashed = suspicion is None and attempt.record.phase is INTENT and owner is None
     must_start_grace = has_crashed and attempt.record.grace > 0
-    # Without this option, the period delays only `NotPerformed`, so the other answers do without this commit.
+    # With this option, even `None` has to wait for the grace period, so record the crash now. Otherwise only
+    # `NotPerformed` has to wait, and we can save the commit unless the lookup raises it.
     if must_start_grace and call.ctx.uncertain_after_grace:
         yield _start_grace(lookup)
         return None
@@ -157,7 +158,7 @@ def _found(lookup: _Lookup, answer: Any) -> Steps[State | None]:
         advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
         return (yield from _stay_open(lookup, "proof-rejected", error, advice=advice))
     permanent_failure = yield from permanent_failures.read_latest(lookup.progress, lookup.attempt.record)
-    if permanent_failure is not None:  # The lookup may have found the refused request itself.
+    if permanent_failure is not None:  # The lookup may have found the failed request itself.
         outcome = msgspec.structs.replace(
             outcome, phase=UNCERTAIN, reason=ledger.PERMANENT_FAILURE, error=permanent_failure.error
         )
@@ -230,7 +231,7 @@ def _has_logged_success(progress: Progress) -> Steps[bool]:
 def _needs_grace(lookup: _Lookup, denial: Exception | None) -> bool:
     """Return whether a negative answer counts only after the grace period.
 
-    Without `uncertain_after_grace`, `None` is delayed only if it would run the effect, or follows a refusal.
+    Without `uncertain_after_grace`, `None` is delayed only if it would run the effect, or follows a permanent failure.
     """
     if denial is not None or lookup.progress.call.ctx.uncertain_after_grace:
         return True
@@ -314,7 +315,11 @@ def _stay_open(
     advice: str | None = None,
     retry_at: int | None = None,
 ) -> Steps[State | None]:
-    """Raise `EffectUnresolvedError` without recording anything. Return `None` if the state has changed meanwhile."""
+    """Raise `EffectUnresolvedError` without recording anything, or return `None` if the state has changed.
+
+    An operator or another process may have settled the effect during the lookup. Raising then would stop recovery at an
+    effect that has an outcome.
+    """
     call = lookup.progress.call
     current = yield from call.read_state()
     position = lookup.state and lookup.state.position

@@ -112,7 +112,7 @@ def _check_intent(intent: Intent, idempotent: Any) -> EffectOptions:
 
 
 def check_run_effect(idempotent: object) -> None:
-    """Raise `ValueError` for the values of `idempotent` that only `run_effect` refuses."""
+    """Raise `ValueError` for the values of `idempotent` that only `run_effect` rejects."""
     if idempotent is False or idempotent is None:
         raise ValueError(
             f"run_effect repeats its effect, so idempotent cannot be {idempotent}; "

@@ -44,7 +44,9 @@ def record_success(progress: Progress, started: State, value: Any) -> Steps[Stat
     try:
         proof = call.encode_result(value)
     except BaseException as error:
-        progress.release_reason = "proof-rejected"  # This prevents a repeat, even after an interrupt.
+        # The effect has happened, but an interrupt can end this call before we record anything. `endings.clean_up` then
+        # releases the intent with this reason. With the default reason, the next call could run the effect again.
+        progress.release_reason = "proof-rejected"
         if not isinstance(error, Exception):
             raise
         return (yield from _reject_result(progress, started, value, error))
@@ -87,7 +89,9 @@ def record_failure(progress: Progress, started: State, error: Exception) -> Step
     may_have_happened = started.record.may_have_happened or not did_nothing
     is_permanent = reason == "permanent"
     can_check_failure = is_permanent and may_have_happened and call.intent.reconcile is not None
-    if can_check_failure:  # It may be the answer to a second request, after the first one has succeeded.
+    # An earlier attempt may have succeeded without a response, and the provider may have rejected this one as its
+    # duplicate. Let a lookup decide, or we would record a permanent failure for an effect that has happened.
+    if can_check_failure:
         return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error))
     if is_permanent and may_have_happened and call.has_handler:  # The next call records it as uncertain.
         return (yield from endings.release(progress, started, ledger.UNCONFIRMED, error, _CANNOT_CONFIRM))

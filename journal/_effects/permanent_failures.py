@@ -1,7 +1,8 @@
-"""Finds out whether an effect was refused with a `permanent` exception, which changes what a lookup's answer means.
+"""Finds out whether an effect has raised a `permanent` exception, which changes what a lookup's answer means.
 
-The refusal of a retry is *unconfirmed*, because an earlier attempt may have succeeded. Only `NotPerformed` confirms it.
-`None` makes the effect uncertain. So does a result, because the lookup may have found the refused request itself.
+The permanent failure of a retry is *unconfirmed*, because an earlier attempt may have succeeded. Only a lookup that
+raises `NotPerformed` confirms it. `None` makes the effect uncertain. So does a result, because the lookup may have
+found the failed request itself.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from journal._format.records import IDEMPOTENT, StoredEffectEvent
 
 
 def is_logged_as_unconfirmed(call: EffectCall) -> bool:
-    """Return whether the old logs of an idempotent effect end in a refusal that no lookup had confirmed."""
+    """Return whether the old logs of an idempotent effect end in an unconfirmed permanent failure."""
     if call.logged is None or call.options.guarantee is not IDEMPOTENT:
         return False
     return bool(call.logged.failure) and call.logged.has_open_attempt

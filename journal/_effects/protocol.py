@@ -1,8 +1,11 @@
 """The effect protocol, behind `effect`, `run_effect` and `recover`.
 
-Two orderings keep it safe. The intent is durable before `run` is called, and the outcome is committed before any other
-application code runs. Every write is guarded by the position of the record that it follows, so a call may act on a
-stale or assumed state: its write then fails, and it decides again.
+Two orderings keep it safe. The intent is durable before `run` is called, because a crash could otherwise leave no trace
+of the effect, and the next process would repeat it. The outcome is committed before any other application code runs,
+because that code could otherwise act on a result that a crash then loses.
+
+Writes use optimistic concurrency: each is guarded by the position of the record that it follows. If another process
+changes the effect after we have read or assumed its state, our write fails, and we decide again.
 """
 
 from __future__ import annotations
@@ -67,7 +70,9 @@ def settle(progress: Progress) -> Steps[State]:
             trace_ids=call.trace_ids,
             must_stop=progress.must_stop,
         )
-        if progress.lease is None:  # Another call in this process had the key, and may have settled the effect.
+        # Another call in this process held the key while we waited, and may have settled the effect. Read the state
+        # before locking again, or all waiting calls would queue up for an intent that can only conflict.
+        if progress.lease is None:
             must_read = True
 
     lease, progress.lease = progress.lease, None
@@ -95,8 +100,7 @@ def _settle_locked(progress: Progress, must_read: bool) -> Steps[State]:
         elif verdict is Verdict.START:
             yield from intents.record(progress, state, [intents.new_event(progress, state)])  # 3. Record the intent.
         else:
-            # An earlier attempt may have happened, for example before a crash. Ask the provider instead of repeating
-            # it.
+            # An earlier attempt may have happened, for example before a crash. Ask the provider before repeating it.
             settled = yield from lookups.look_up(progress, state, owner, suspicion)
             if settled is not None:
                 return settled
@@ -172,7 +176,7 @@ def _decide(
     if review.changed and would_reach_provider:
         raise changes.error_for(call, review.changed)
     if review.awaits_confirmation and would_reach_provider:
-        yield from _refuse_until_confirmed(call, progress.last_seen)
+        yield from _raise_unconfirmed_restore(call, progress.last_seen)
     return verdict, state, owner, review.suspicion
 
 
@@ -210,7 +214,7 @@ def _check_retry(call: EffectCall, state: State) -> Steps[None]:
         raise ledger.failed_error(call.key, state)
 
 
-def _refuse_until_confirmed(call: EffectCall, state: State | None) -> Steps[None]:
+def _raise_unconfirmed_restore(call: EffectCall, state: State | None) -> Steps[None]:
     position = state.position if state else None
     yield Log("warning", "effect_unresolved", {"key": call.key, "position": position, "reason": "restored"})
     raise EffectUnresolvedError(call.key, "restored", record_of(state))

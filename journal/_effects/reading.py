@@ -36,7 +36,8 @@ from journal._store import Reader, Row
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord
 
-# `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
+# Read `OPEN` again at the end. Another process may retry a failed effect between the first two reads, which moves it
+# into `OPEN` after we have looked there. The effect would then be missing from the list.
 _UNFINISHED_TABLES: Final = (_store.OPEN, phase_prefix(FAILED), _store.OPEN)
 _TABLES_BY_PHASE: Final = {
     None: (_store.OPEN, _store.EFFECTS, _store.OPEN),
@@ -69,7 +70,9 @@ def read_current_events(
         try:
             return read_events(reader, state)
         except CorruptRecordError:
-            if state == read(reader, encoded_key):  # otherwise it may have been pruned concurrently
+            # Another process may have pruned the effect after we read its state, and deleted the records that we were
+            # following. That looks like corruption, so report it only if the state is unchanged.
+            if state == read(reader, encoded_key):
                 raise
     return []
 
@@ -101,7 +104,7 @@ def read_events(reader: _store.Reader, state: _store.Row[StoredEffectEvent]) -> 
 
 
 def had_permanent_failure(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> bool:
-    """Return whether an effect is open, and has been refused since an attempt that may have happened."""
+    """Return whether an effect is open, and has failed permanently since an attempt that may have happened."""
     reasons = _reasons_while_open(reader, state)
     return PERMANENT_FAILURE in reasons or UNCONFIRMED in reasons
 

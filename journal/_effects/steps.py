@@ -56,7 +56,9 @@ class _StepCall:
                     raise
                 finally:
                     lease.release()
-            if row is None:  # Another caller has run it.
+            # Another thread held the lock, or another process committed its result before ours. Use the stored result,
+            # or two callers would continue with different values for the same step.
+            if row is None:
                 row = yield from self.read()
             if row is not None:
                 return row

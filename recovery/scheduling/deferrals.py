@@ -1,6 +1,7 @@
 """The events that have left the window although they have not settled.
 
-Such a *deferred* event is only a position. It is read again in its turn, and the consumer saves a row for it.
+We keep only the position of such a *deferred* event, and read the event again when its turn comes. The consumer saves a
+row for it, so that it survives a restart.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ from recovery.scheduling.window import Window
 
 
 class Deferrals:
-    """Once a group is deferred, all its events are, until it is empty. Otherwise they would fill the window.
+    """The deferred events and their groups.
+
+    Once a group is deferred, so are all its new events, until the group is empty. They would otherwise fill the window.
 
     Attributes:
         positions: The deferred events. Only this class changes it.
@@ -37,7 +40,7 @@ class Deferrals:
             self.add(position)
 
     def add(self, position: int) -> None:
-        """Defer one event, unless it is deferred."""
+        """Defer one event, unless it is already deferred."""
         if position in self._window:
             self._window.remove(position)
         if position not in self.positions:

@@ -1,8 +1,9 @@
 """The events for which `ordered_by` has raised, and for which `intents` has returned no work.
 
-Such an event needs no order, unless an earlier event of its unknown group has a result that gives it work. So it has
-only settled once `intents` was asked after all earlier events. If one of those is blocked, that may never happen.
-The event is therefore also asked from time to time, in *sweeps* over all unkeyed events.
+An event without work doesn't need an order. But `intents` may return work for it later, once an earlier event of its
+unknown group has a result. The event has therefore only settled when `intents` returns nothing after all earlier events
+have settled. Because an earlier event may stay blocked for ever, we also call `intents` again from time to time, in
+*sweeps* over all unkeyed events.
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from recovery.scheduling.positions import Positions
 
 
 class Unkeyed:
-    """`delay` returns the pause before a sweep, given its number. `is_first` is as in `Window`, for all events.
+    """Decides when to call `intents` again for each unkeyed event.
+
+    `delay` returns the pause before a sweep, given its number. `is_first` is `Scheduler.is_first`.
 
     Attributes:
         positions: The unkeyed events. Only this class changes it.

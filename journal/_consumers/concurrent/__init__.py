@@ -1,4 +1,4 @@
-"""A consumer that has several workers. A failure holds up only its own group, so the consumer is one endless walk.
+"""A consumer that has several workers. A failure blocks only its own group, so the consumer is one endless walk.
 
 `recovery.scheduling` chooses the events, and `recovery.settler` settles them. These modules connect both to the
 journal, and each imports only from those below it:
@@ -8,5 +8,6 @@ journal, and each imports only from those below it:
     attempts     counts each event's failures, and chooses its delay
     feed         reads new events, and deferred ones again
 
-Only the coordinator's generator calls them. A worker touches nothing but its own event, `Halts` and `Workers`.
+Like the rest of `_consumers`, they do no I/O of their own. They don't need locks either, because a worker only touches
+its own event, `Halts` and `Workers`.
 """

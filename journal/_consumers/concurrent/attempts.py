@@ -1,4 +1,4 @@
-"""The count and the delay of each event that has failed.
+"""The attempt count and the backoff of each event that has failed.
 
 The stored `FailedRow` has the count and the cause, and other calls may change it. The scheduler has only a `Backoff`.
 """
@@ -76,7 +76,7 @@ class Attempts:
             self._lines.append(line)
 
     def hold(self, turn: Turn[ConsumerWork], stop: Stop) -> Steps[None]:
-        """End a turn without an attempt. The event then blocks its group until the next call of `wake`."""
+        """End a turn without running the event. The event then blocks its group until the next call of `wake`."""
         failure, _ = failures.next_failure(self._ctx, ConsumerFailure(0, is_stuck=True), stop, self._retry)
         is_in_doubt = failure.key is not None and (yield from Read(partial(_is_in_doubt, [], failure.key, None)))
         row = self._unsaved[turn.position] = FailedRow(failure, is_in_doubt=is_in_doubt)
@@ -85,7 +85,7 @@ class Attempts:
         self._scheduler.repeat(turn)
 
     def wake(self, positions: Iterable[int]) -> Steps[None]:
-        """Let some events, and the held ones, go before all other retries. An operator is waiting for them."""
+        """Put these events, and any passed to `hold`, ahead of all other retries, because an operator is waiting."""
         woken = [each for each in sorted({*positions, *self._held}) if self._scheduler.backoff(each)]
         self._held.clear()
         for position in woken:
@@ -102,7 +102,7 @@ class Attempts:
             self._unconfirmed.add(position)
 
     def adopt_retry_after(self) -> Steps[None]:
-        """Take over the `RetryAfter` in the cursor's own row, which a single worker or `recover` has met."""
+        """Take over a `RetryAfter` that a single worker or `recover` has saved in the cursor's own row."""
         row = self._cursor.row
         if row.failure is None or row.failure.not_before <= self._ctx.now():
             return
@@ -147,7 +147,11 @@ class Attempts:
         return self._stuck.first
 
     def rows_to_save(self, positions: Iterable[int], reader: _store.Reader) -> deferred.Rows:
-        """Return the current rows of some events. Each starts from the stored one, whose error may have been erased."""
+        """Return the current rows of some events.
+
+        Read each saved row again instead of caching it. An operator may have erased its error text since our last save,
+        and a cached copy would bring the text back.
+        """
         keys = {position: deferred.row_key(FAILED_EVENTS, self._cursor.name, position) for position in positions}
         rows: deferred.Rows = []
         for (position, key), stored in zip(keys.items(), reader.get(list(keys.values())), strict=True):
@@ -171,7 +175,7 @@ class Attempts:
         yield from lines
 
     def _end_delay(self, position: int, row: FailedRow) -> Steps[Backoff]:
-        """Return a backoff that ends now, or when the event's provider has asked for."""
+        """Return a backoff that ends now, or at the end of the event's `RetryAfter`."""
         now = self._ctx.now()
         ends_at = None
         if row.failure.not_before > now and self._actions.is_wanted(position, self._cursor.row.cursor):

@@ -54,7 +54,7 @@ class Feed:
         self._error: Exception | None = None
 
     def is_caught_up(self) -> bool:
-        """Return whether only the lack of a new event keeps `advance` from adding one."""
+        """Return whether `advance` has added all known events, and has room for another."""
         return self._has_added_all and self._has_room()
 
     def expect_events(self) -> None:
@@ -98,7 +98,7 @@ class Feed:
                 scheduler.add_deferred(work.committed.position, key)
 
     def add_retries(self, positions: Iterable[int]) -> Steps[None]:
-        """Act like `add_again` for those of some skipped events whose retry is queued, or holds up their group."""
+        """Call `add_again` for each of these skipped events whose retry is queued or blocks its group."""
         index = self._actions.index
         if candidates := [each for each in positions if each in index.queued or each in index.failed]:
             retries = yield from Read(lambda store: dict(self._actions.read_retries(candidates, store)), is_long=True)
@@ -134,7 +134,9 @@ class Feed:
             through = sys.maxsize if self._next_skip is None else self._next_skip - 1
             yield from self._source.seek_again(through, self._cursor.check_unchanged)
             self._cursor.check_no_failover()
-            # A search that raises must stay due. It has read the head, so no watch would notice the events before it.
+            # Avoid a lost wakeup by updating these only after the search has succeeded. If an operator has changed the
+            # cursor, the search raises after it has read the new head. The next watch only wakes for commits after that
+            # head, so unless the search stays due, we would sleep with events unread.
             self._search_at = self._ctx.monotonic() + _SEARCH_SECONDS
             self._has_added_all = False
         try:
@@ -155,7 +157,9 @@ class Feed:
         if reached == self._next_skip:
             self._search_after(reached)
             yield from self.add_retries([reached])
-        is_cut_short = self._search_at == 0  # No watch would notice the events that this search has left.
+        # If the search ended early, for example at a skipped event, unread events may lie before the head. A watch only
+        # wakes for later commits, so report progress to keep the coordinator from sleeping on them.
+        is_cut_short = self._search_at == 0
         return has_moved or is_cut_short
 
     def _search_after(self, position: int) -> None:

@@ -1,6 +1,7 @@
 """What a walk saves, and when. One commit has the cursor, the changed rows of `deferred`, and the results of resends.
 
-Only the coordinator saves. If a worker did, the next check would take that for another call's change.
+Only the coordinator saves. If a worker wrote the row while the coordinator was checking it, the coordinator would
+mistake the difference for another process's change.
 """
 
 from __future__ import annotations
@@ -33,8 +34,9 @@ class Saver:
     """Keeps the stored progress of a walk in step with its scheduler.
 
     Attributes:
-        crashes: The deaths that the walk has taken over from the row, until the next action. Progress in any group
-            clears the stored count, so the row gets this one back for as long as a resend is running.
+        crashes: The number of crashes in the cursor's row when the walk started, or 0 after an operator's action.
+            Progress in any group clears the stored count, so we write this one back while a resend is running. A resend
+            that kills the process would otherwise be retried for ever.
     """
 
     def __init__(
@@ -91,7 +93,9 @@ class Saver:
         if self._is_urgent or len(self._scheduler.changed_deferrals) >= deferred.ROWS_PER_COMMIT:
             return True
         if self._cursor.row.failure is not None and self._has_progressed():
-            return True  # Clear it, so that an operator does not skip an event that has run.
+            # A retry has made progress, but `journal status` shows the old failure until we save. An operator who saw
+            # it in the meantime could skip an event that has already run.
+            return True
         return self._ctx.monotonic() >= self._saved_at + SAVE_SECONDS and self.has_changes()
 
     def due_at(self, *, is_watching: bool) -> float:
@@ -114,7 +118,9 @@ class Saver:
         if self.has_changes():
             rows = yield from self._changed_rows()
             yield from cursor.replace_row(self._next_row(), rows)
-        else:  # Unlike an operator's action, `save_cursor` or a new owner does not make the next intent fail.
+        else:
+            # Another process may have called `save_cursor` or taken over the cursor. Unlike an operator's action,
+            # neither trips the fence, so without this check we would keep running effects from a stale position.
             yield from Read(cursor.check_unchanged)
         self._scheduler.mark_saved()
         self._results.clear()

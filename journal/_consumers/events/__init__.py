@@ -1,11 +1,12 @@
 """Connects the rules of the package `recovery` to the log and to the effect protocol.
 
-These modules implement the interfaces of `recovery.source`:
+These modules implement the interfaces of `recovery.source`, and do no I/O of their own:
 
     source              reads the events
     round_source        adds a saved cursor, for the readers that stop at their first failure
     concurrent_source   adds the reading of single events, for the consumer that defers some
     effect_calls        settles one effect through the effect protocol
+    permanent_failures  decides what a recorded permanent failure means for an event
     declarations        logs the likely mistakes in intents
     unfinished_effects  finds orphaned effects
     crashes             finds an event that keeps ending the process

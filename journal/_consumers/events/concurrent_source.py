@@ -48,7 +48,9 @@ class ConcurrentSource(JournalSource):
 
     def read_in_turn(self, position: int, reader: _store.Reader) -> ConsumerWork | None:
         """Act like `read_at` for an event that is about to start, which also needs its unfinished effects."""
-        if self._ctx.store.is_restored:  # The last search may be older than the confirmation.
+        # An operator may have confirmed the restore since our last search. With the old row, this event would stop at a
+        # logged success that the operator has just allowed it to pass.
+        if self._ctx.store.is_restored:
             self._restore = _store.read_restored(reader)
         found = self.read_at([position], reader)
         if not found:

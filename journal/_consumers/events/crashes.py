@@ -25,7 +25,9 @@ def is_suspect(entry: StoredEffectEvent) -> bool:
     """Return whether an effect has had several attempts, and the last may have ended its process."""
     if entry.attempts < _SUSPECT_ATTEMPTS:
         return False
-    if entry.phase is INTENT:  # It may still be running. If its process dies, a call that waits for it repeats it.
+    # Another process may still be running this attempt. If we wait for it and it dies, we repeat the effect without
+    # another check, and could crash with other events in flight. So count it as a suspect already.
+    if entry.phase is INTENT:
         return True
     error_type, _ = split_error(entry.error)
     has_exited = error_type == "SystemExit"  # This is also how gunicorn ends a worker that has timed out.

@@ -109,7 +109,9 @@ def _after_permanent_failure(call: EffectCall, error: errors.EffectFailedError) 
     if not involves_handler:  # This only saves the read.
         return EffectEnding("permanent")
     state = yield from call.read_state()
-    if state is None or not ledger.is_permanent(state.record):  # An operator has just resolved it.
+    # An operator may have resolved the effect between its failure and this read, so that it is no longer permanent.
+    # Treating it as such would finish the event without its remaining effects. Report a failure that is retried.
+    if state is None or not ledger.is_permanent(state.record):
         return EffectEnding("failed", error=error)
     return permanent_failures.ending_of(call, state)
 

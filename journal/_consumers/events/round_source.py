@@ -42,7 +42,7 @@ class CursorSource(JournalSource):
         self._cursor = cursor
 
     def _next_work(self) -> list[ConsumerWork]:
-        """Make each event stop whose `RetryAfter` has not ended."""
+        """Return the next events, with a stop on each one whose `RetryAfter` hasn't ended."""
         work_items = super()._next_work()
         store, row = self._ctx.store, self._cursor.row
         if not work_items or row.read_through is None:
@@ -86,7 +86,9 @@ class RoundSource(CursorSource):
         positions = deferred.read_positions(store, DEFERRED_EVENTS, self._consumer, after, through)
         while True:
             page = list(islice(positions, _store.PAGE_RECORDS))
-            self._cursor.check(store)  # Otherwise the rows may have become void, and some may be gone.
+            # Check the cursor after reading the rows, not before. An operator's rewind deletes them, and if it came
+            # between the check and the read, we would take the missing events for settled and lose their effects.
+            self._cursor.check(store)
             if not page:
                 return
             for envelope in resolutions.readable_envelopes(store, self._options.stream, page):

@@ -105,9 +105,13 @@ class JournalSource:
             yield from outbox.drain(ctx, self._hooks)
             reader = ctx.store  # What was read ahead lacks the events from the outbox.
 
-        # This comes first, because it may reveal a failover.
+        # Read the head before the last restore. This read may be the one that discovers a failover, and in the other
+        # order we would miss that restore and continue from a position that it has lost.
         self.head = yield from requests.Read(lambda _: reader.head())
-        if check is not None:  # An operator's answer that precedes a new event must be noticed before that event.
+        # Check the cursor after reading the head. An operator may resolve or resend an old event just before the
+        # application appends a new one. If both came between the check and the read, we would see only the new event,
+        # and let it overtake the old one.
+        if check is not None:
             yield from requests.Read(lambda _: check(reader))
         self._restore = yield from last_restore(ctx)
         if self._restore is not None:
@@ -145,7 +149,9 @@ class JournalSource:
     def read_page(self) -> requests.Steps[list[ConsumerWork]]:
         try:
             return (yield from requests.Read(lambda _: self._next_work(), is_long=True))
-        except errors.InvalidCursorError:  # A failover has lost the rest. The next recovery continues after the gap.
+        # A failover during this walk has lost the events that we were about to read. The caller's cursor isn't at
+        # fault, so end the walk normally. The next recovery continues after the gap.
+        except errors.InvalidCursorError:
             return []
 
     def _next_work(self) -> list[ConsumerWork]:
@@ -161,7 +167,8 @@ class JournalSource:
             work: ConsumerWork = Work(
                 event,
                 unfinished=keys_of(event, self._unfinished_keys),
-                # An event that may have crashed the process runs alone, so the earlier ones must have ended too.
+                # An event that may have crashed the process must run alone, or the next crash would leave other
+                # workers' effects in doubt too. Run the events before it one at a time, so that all have ended.
                 blocks_walk=event.position <= self._unfinished.last_suspect,
                 size_bytes=self._scan.largest_event_bytes,
             )

@@ -71,7 +71,8 @@ class UnfinishedEffects:
         returned = {effect.encoded_key for effect in work.effects}
         for key in sorted(set(work.unfinished) - returned):
             with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
-                # The effect may have finished since the walk started.
+                # Another process or an operator may have finished the effect since we listed it. Read it again, or we
+                # would stop at an orphan that no longer exists.
                 state = yield from requests.Read(partial(ledger.read_state, encoded_key=key))
                 if state is not None and (yield from self._stops_walk(key, state)):
                     return decode_key(key)
@@ -130,7 +131,9 @@ class ConsumerEffects(UnfinishedEffects):
         if ledger.is_permanent(state.record):  # Ignoring a declined charge would ship the order.
             return True
         owner = yield from requests.Read(partial(live_owner, owner=state.record.owner), is_long=True)
-        return bool(owner)  # That process has the code for it, and may only be restarting.
+        # During a rolling deployment, the process that attempted the effect may be alive and about to retry it with
+        # code that we lack. If we moved the cursor past the event first, the effect would be lost.
+        return bool(owner)
 
     def _is_left_behind(self, entry: records.StoredEffectEvent) -> bool:
         """Return whether an effect of this consumer has failed, or another process left it unfinished."""
@@ -142,7 +145,7 @@ class ConsumerEffects(UnfinishedEffects):
 
 
 class RetriedEffects(ConsumerEffects):
-    """Keeps what it has read from one event to the next. Each of many retries would otherwise read it all again."""
+    """Caches the unfinished effects between events, so that each retry doesn't have to scan them all again."""
 
     _keys: dict[object, list[bytes]] | None = None
     _restored_at = 0
@@ -154,7 +157,9 @@ class RetriedEffects(ConsumerEffects):
 
     def read(self, stream: str | None, first: int, head: int, reader: _store.Reader) -> dict[object, list[bytes]]:
         restored_at = self._ctx.store.restored_at
-        has_failed_over = restored_at != self._restored_at  # An effect that has finished may then be unfinished again.
+        # A failover since our last scan may have lost an outcome, which makes its effect unfinished again. The cache
+        # would lack that orphan, and we could repeat it under a new key.
+        has_failed_over = restored_at != self._restored_at
         if self._keys is None or has_failed_over or head > self._expires_at:
             self._keys = _keys_by_event(ledger.scan_phases(reader, records.INTENT, records.FAILED))
             self._restored_at = restored_at

@@ -1,6 +1,7 @@
 """What is saved about a cursor, and which call may write it.
 
-The saved cursors are in the table `CURSORS`. They keep the events after them from being compacted.
+The saved cursors are in the table `CURSORS`. They keep the events after them from being compacted. These modules do no
+I/O of their own:
 
     cursor_rows    one call's view of the row
     ownership      that view for a consumer, which one process at a time runs

@@ -88,7 +88,8 @@ class CursorView(ABC):
         saved = result.write.answer if isinstance(result, _store.Receipt) else None
         if saved is not None and saved.cursor > self.row.cursor:
             self.row = saved
-        # A failure is cleared at the first progress, so that an operator does not skip an event that has run.
+        # Clear a stored failure as soon as a retry gets past it. Until we save, `journal status` still shows the
+        # failure, and an operator could skip an event that has already run.
         if self.row.failure or self._ctx.monotonic() >= self._save_at:
             yield from self.save()
             self._save_at = self._ctx.monotonic() + SAVE_SECONDS
@@ -106,8 +107,10 @@ class CursorView(ABC):
         def decide(reader: _store.Reader, _: object) -> _store.Write:
             (state,) = reader.get(_store.index_keys(outcome))
             is_recorded = state is not None and state.record == outcome
+            # An operator may have resolved the effect or moved the cursor while the effect ran. Saving now would pass
+            # an event whose outcome wasn't recorded, or undo the move. Leave both cases to the ordinary save.
             if not is_recorded or self.read(reader) != old:
-                return _store.Write()  # The ordinary save handles these cases.
+                return _store.Write()
             return replace(self._write(new), answer=new)
 
         self._early_save = _store.Pending(_store.Decision(decide))

@@ -74,7 +74,7 @@ def has_passed(reader: _store.Reader, name: str, row: CursorRow, position: int) 
 
 
 def unpassed(reader: _store.Reader, name: str, row: CursorRow, positions: Iterable[int]) -> set[int]:
-    """Return those of some events for which `has_passed` is false."""
+    """Return the positions for which `has_passed` is false."""
     later = {position for position in positions if position > row.cursor}
     keys = {row_key(DEFERRED_EVENTS, name, each): each for each in later if each <= row.last_read}
     return later.difference(keys[key] for key, deferral in get_all(reader, keys).items() if deferral is None)
@@ -135,7 +135,9 @@ def erase_errors(at: int, reader: _store.Reader, _: object) -> _store.Write:
         old = new = _store.decode_row(stored, CursorRow)
         if old.failure and old.failure.error:
             new = replace(new, failure=replace(old.failure, error=_ERASED))
-        if stored.key[1:] in names:  # Its consumer may be about to rewrite a row with the old text.
+        # A running consumer may have read a failure before this erasure, and save it afterwards, which would bring the
+        # erased text back. A new revision makes that save fail, so that the consumer reads the failure again.
+        if stored.key[1:] in names:
             new = replace(new, revision=cursors.next_revision(old, at))
         if new != old:
             rows.append((stored.key, _store.encode(new)))

@@ -18,7 +18,7 @@ _DELAY_NANOSECONDS_MAX: Final = (86_400 + 300) * 10**9
 
 
 class RememberedStop(ThrottledStop, frozen=True, kw_only=True):
-    """The stop of an earlier round, whose delay has not ended. It is no further failure."""
+    """The stop of an earlier round, whose delay has not ended. It doesn't count as another failure."""
 
 
 def read_end(reader: _store.Reader, failure: ConsumerFailure, now: int) -> int | None:

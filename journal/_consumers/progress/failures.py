@@ -17,7 +17,7 @@ from recovery import Stop
 from recovery.retry import Retry
 
 NEEDS_OUTCOME: Final = "needs-outcome"
-"""The stored reason of a stop at an uncertain effect with a handler, which marking it as reviewed doesn't end."""
+"""The stored reason of a stop at an uncertain effect that has a handler. Only a definite outcome ends this stop."""
 _WAITS: Final = ("too-early", "restored", "owner-silent")
 """The reasons of an effect that waits for a grace period, for the confirmation of a restore, or for another process."""
 
@@ -103,7 +103,7 @@ def next_failure(
     delay = retry.delay(count, ctx.random())
     if grace_ends_at is not None:  # Earlier rounds are still useful, because they find a request that arrives late.
         delay = min(delay, max(0, grace_ends_at - ctx.now()) / 1e9)
-    if isinstance(cause, ThrottledStop):  # It still counts as an attempt, so that an endless refusal raises an alert.
+    if isinstance(cause, ThrottledStop):  # It still counts as an attempt, so that endless throttling raises an alert.
         delay = max(delay, (cause.retry_at - ctx.now()) / 1e9)
         failure = replace(failure, not_before=cause.retry_at)
     return failure, delay

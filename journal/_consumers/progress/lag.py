@@ -98,7 +98,8 @@ def _watch_unless_handled(name: str, wanted: int, reader: _store.Reader, *, only
     check_not_lost(reader, wanted, max(head, reached))
     if reached >= wanted:
         return None
-    # The rows of the deferred events are deleted after a rewind, so the cursor's row must still be the same.
+    # Read the cursor again after `has_passed`. An operator may have rewound it since our first read, which deletes the
+    # rows of its deferred events. We would then report a waiting event as handled, because its row is missing.
     if only and row and has_passed(reader, name, row, wanted) and read_row(reader, name) == row:
         return None
     return Watch(after=head, cursor_key=cursor_key(name), cursor=row, poll_seconds=POLL_SECONDS)

@@ -1,7 +1,7 @@
 """The saved cursor of a running consumer.
 
-The cursor's row names the handle that advances it. That handle writes the row only if it is as the handle left it,
-apart from the progress of `recover`.
+The cursor's row names the handle that advances it. That handle uses optimistic concurrency: its write fails if anyone
+else has changed the row, unless the change is only progress that `recover` has saved.
 `save_cursor` clears the owner, so it wins over a running consumer even if it saves the same position.
 """
 
@@ -61,7 +61,8 @@ class OwnedCursor(CursorView):
         """Give the row a `read_through`, unless it has one."""
         if self.row.read_through is None:
             yield from delete_void_rows(self.name)
-            # The new revision shows a call of `recover` that it may have read some of those rows.
+            # A concurrent `recover` may be reading the rows that we have just deleted. If it then found `read_through`
+            # set again, it would take their events for settled, and lose their effects. The new revision restarts it.
             revision = next_revision(self.row, self._ctx.now())
             yield from self.replace_row(
                 replace(self.row, read_through=self.row.cursor, waiting=None, revision=revision)
@@ -126,8 +127,8 @@ class OwnedCursor(CursorView):
         """Save a row from `after_failure`. If another process might get further, let it take over."""
         failure = row.failure
         self._orphaned_at = row.cursor if failure and failure.reason == "orphaned" else None
-        # The other reasons wait for an operator or a provider. Different code could only get past them by ignoring
-        # them.
+        # Offer the cursor only if newer code could fix the failure. The other reasons need an operator or a provider,
+        # and different code could only get past them by ignoring them.
         is_resting = failure is not None and failure.is_stuck and failure.reason in (None, "failed")
         if failure is not None and failure.not_before:  # A process that took over would wait for the same `RetryAfter`.
             is_resting = False
@@ -135,7 +136,9 @@ class OwnedCursor(CursorView):
 
     def _save(self, row: CursorRow) -> Steps[None]:
         while not (yield from self._swap(self.row, row)):
-            # A `recover` with this name, such as another worker's at startup, may have saved a part of this progress.
+            # A `recover` with this name, such as another worker's at startup, may have saved part of our progress since
+            # we read the row. Build on that, because aborting the round would discard the rest of our progress. Any
+            # other change may be an operator's, which we must not overwrite.
             saved = yield from Read(self.read)
             if saved is None or not self.row.cursor < saved.cursor < row.cursor:
                 raise CursorChangedError

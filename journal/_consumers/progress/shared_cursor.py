@@ -65,20 +65,25 @@ class SharedCursor(CursorView):
         return (yield from Read(lambda store: is_running(store, self.row), is_long=True))
 
     def check(self, reader: _store.Reader) -> CursorRow:
-        """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress is no move."""
+        """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress doesn't count."""
         row = self.read(reader)
-        # The revision is not enough, because it starts again if the cursor is deleted and created.
+        # Someone may have deleted and recreated the cursor since we read it, which resets its revision. Compare the
+        # position and the start too, or we could save our old progress over the new cursor and skip its events.
         if row is None or row.cursor < self.row.cursor:
             raise CursorLostError
         if (row.revision, row.start, row.stream) != (self.row.revision, self.row.start, self.stream):
             raise CursorChangedError
-        if row.read_through is None and self.row.read_through is not None:  # The deferred events' rows may be gone.
+        # A consumer may have dropped `read_through` and deleted the deferred events' rows while we were reading them.
+        # If we carried on, we would take every event without a row for settled.
+        if row.read_through is None and self.row.read_through is not None:
             raise CursorChangedError
         return row
 
     def _save(self, row: CursorRow) -> Steps[None]:
         if _outcome(row) == _outcome(self.row):
-            if self._early_save is not None:  # It has replaced this write, which would have noticed a later move.
+            # The position was saved with the last outcome, and an operator may have moved the cursor since. No write is
+            # left to notice that, so check now, or we would report having caught up after a rewind.
+            if self._early_save is not None:
                 yield from Read(self.check)
             return
         has_consumer = self.row.kind != RECOVER_KIND and (yield from self._has_live_owner())
@@ -88,13 +93,17 @@ class SharedCursor(CursorView):
             if not self._adds_to(saved, row):
                 return _store.Write()
             new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure, crashes=0, is_resting=False)
+            # A consumer may have claimed the cursor since we looked for a live owner. Clearing `owner` then would let a
+            # standby take over while that consumer is still running.
             is_claimed_since = (saved.owner, saved.kind) != (self.row.owner, self.row.kind)
             if not has_consumer and not is_claimed_since:
                 new = replace(new, kind=RECOVER_KIND, owner=0)
             return replace(self._write(new), restored_at=self._restored_at)
 
         result = yield from _store.Decision(decide)
-        if isinstance(result, _store.Conflict):  # A failover may have lost the position.
+        # A failover since `load` may have lost outcomes that our position relies on. Saving it would pass their events,
+        # so start again from the stored row.
+        if isinstance(result, _store.Conflict):
             raise CursorLostError
         self.row = row
 
@@ -102,11 +111,14 @@ class SharedCursor(CursorView):
         """Return whether this call knows more than the stored row, which another call may have written."""
         if new.cursor != saved.cursor:
             return new.cursor > saved.cursor
-        if new.failure is None:  # Another call may have failed at an event that was appended after this one began.
+        # After we reached the end, another call may have failed at a newly appended event, and saved that at the same
+        # position. Clear only the failure that we started with, or we would hide the new one and its delay.
+        if new.failure is None:
             return _outcome(saved) == _outcome(self.row)
         is_delayed = saved.failure is not None and saved.failure.not_before > self._ctx.now()
         if is_delayed and new.failure.reason == "in_flight":
-            # This call has only waited. The one that made the attempt has saved what the next call needs to know.
+            # We only waited while another call made the attempt, and that call has since saved a `RetryAfter`. If we
+            # replaced it with "in_flight", the next call would retry before the provider allows it.
             return False
         return _outcome(new) != _outcome(saved)
 

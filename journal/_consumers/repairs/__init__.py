@@ -1,6 +1,6 @@
 """What an operator's actions store for a cursor, so that its consumer follows them.
 
-The actions themselves are in `journal.admin`, and in `journal._operator` for `resolve`.
+The actions themselves are in `journal._operator.actions`. These modules do no I/O of their own:
 
     cursor_actions  the numbered rows of skip, retry, dismiss and move, in the table `CURSOR_ACTIONS`
     known_actions   a running consumer's view of those rows

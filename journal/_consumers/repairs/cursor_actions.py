@@ -1,13 +1,13 @@
 """The numbered actions on a cursor.
 
-They are its audit trail, its list of skipped events and its *fence*: a consumer records an intent only while the next
-number is unused, so it starts no effect from a position that it read before an action. For that reason the rows are
-never deleted, even with their cursor.
+The actions are the cursor's audit trail, its list of skipped events and its *fence*. An operator may skip an event
+after a consumer has read it, but before its effect starts. To keep that effect from running, the consumer's intent only
+commits while the next action number is unused. That is why the rows are never deleted, even with their cursor.
 
 An event's last action gives its state. After "skip", "retry" or "failed" it is *skipped*: it is listed, and cannot be
 compacted. After "dismiss" it is neither. A walk passes it in all four cases, so that only a retry runs it.
 
-A "pause" concerns no event. Its fence stops the running events, and no reader starts another before a "resume".
+A "pause" applies to the whole cursor. It trips the fence of the running events, and no others start until a "resume".
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ RESOLVED: Final = "its effect was resolved"
 """The reason of an action of `resolve`. The operator's words are only in the effect's record, for `erase_effect`."""
 
 _LISTED_MAX: Final = 1_000
-"""The actions that a status lists. Giving up a stream stores one for each of its events."""
+"""The actions that a status lists. Dismissing a stream stores one for each of its events."""
 _LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
 
 
@@ -62,7 +62,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
         passed: The positions of the skipped and dismissed events. Some may have been deleted or erased since.
         skipped: Those of them that were not dismissed.
         queued: Those whose retry is queued.
-        failed: Those whose retry has failed. A round removes the ones that hold up no other retry.
+        failed: Those whose retry has failed. A round removes the ones that don't block other retries.
         pause: The action that has paused the cursor, unless it was resumed since.
         listing: The result of `read_listing`, if that was called since the last action.
     """
@@ -79,7 +79,11 @@ class ActionIndex(msgspec.Struct, frozen=True):
 
 
 Indexes = dict[str, ActionIndex]
-"""A cache by cursor name, which each read updates. A decision may see uncommitted actions, so it must use a copy."""
+"""A cache by cursor name, which each read updates.
+
+A decision must use a copy, because it can see the uncommitted actions of other writes in its batch. If that commit then
+failed, other threads would find actions in the cache that were never stored.
+"""
 
 
 def action_key(name: str, number: int) -> bytes:
@@ -209,7 +213,7 @@ def first_skip(reader: _store.Reader, name: str, stream: str) -> int | None:
 
 
 def holds_event(reader: _store.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
-    """Return whether an effect holds up its event, or a queued retry of that event."""
+    """Return whether an effect blocks its event, or a queued retry of that event."""
     if entry.phase is ACCEPTED or not entry.event_position:
         return False
     if not entry.consumer:  # Without a name, the caller of `recover` chooses where it starts.
@@ -221,7 +225,7 @@ def holds_event(reader: _store.Reader, entry: StoredEffectEvent, indexes: Indexe
 
 
 def check_deletable(reader: _store.Reader, name: str) -> None:
-    """Raise if deleting a cursor would give up skipped events, or end its pause."""
+    """Raise if deleting a cursor would dismiss skipped events, or end its pause."""
     index = read_index(reader, name, {})
     if index.pause is not None:
         raise ValueError(f"consumer {name!r} is paused; resume it before you delete its cursor")
@@ -275,7 +279,11 @@ def log_line(name: str, action: ActionRow) -> Log:
 
 
 def delete_cursor(ctx: Context, name: str) -> Steps[None]:
-    """Delete a saved cursor. That of `recover` leaves an action, or its name could start again at the beginning."""
+    """Delete a saved cursor.
+
+    For a cursor of `recover`, also store an action. Without any trace of the cursor, the next call with its name could
+    take the journal for new, and start again at the beginning.
+    """
     cursor_key(name)  # Reject an invalid name before the commit.
 
     def choose(reader: _store.Reader) -> Change | None:

@@ -81,7 +81,7 @@ class KnownActions:
         return retries.get(position)
 
     def read_retries(self, positions: Iterable[int], reader: _store.Reader) -> Iterator[tuple[int, ActionRow]]:
-        """Yield those of some events whose retry is queued, or has failed and holds up others, with the last action."""
+        """Yield the position and last action of each event whose retry is queued, or has failed and blocks others."""
         # There may be many actions since `read`. Unlike `read_last`, this reads them only once.
         current = cursor_actions.read_index(reader, self._name, self._cache)
         for position in sorted(positions):

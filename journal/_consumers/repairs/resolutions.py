@@ -1,7 +1,7 @@
 """What `resolve` changes for the consumer that has attempted an effect.
 
-A consumer that has not passed the effect's event reads that event again. One that has passed it never returns, so the
-event becomes a skipped one. Only an answer writes anything here, so a declined card costs nothing.
+If the consumer hasn't passed the effect's event yet, it reads the event again. If it has, it will never come back by
+itself, so the event is listed as skipped. Only a resolution writes these rows: a declined card alone doesn't add any.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ def tell_consumer(
 ) -> _store.Write:
     """Return the write to commit with the record `resolution`. Its `Write.answer` is the new action, if there is one.
 
-    `before` is the effect's previous record. `actor` is the operator, or `None` if the program has answered. With
-    `resend`, the event's retry is queued too.
+    `before` is the effect's previous record. `actor` is the operator, or `None` if the program has resolved the effect.
+    With `resend`, the event's retry is queued too.
     """
     name = resolution.consumer
     if resend:
@@ -52,7 +52,8 @@ def tell_consumer(
     last = cursor_actions.read_last(reader, name, resolution.event_position, indexes)
     if last is not None and last.action == "dismiss":
         return _store.Write()
-    # `on_unresolved` may answer before each attempt. Starting the round again would then leave no delay between them.
+    # The consumer's own `on_unresolved` may resolve the effect before each attempt. If that woke the consumer, its
+    # round would restart each time, and it would retry in a tight loop without any backoff.
     will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
     failed = deferred.read_failure(reader, name, row, resolution.event_position)
     is_in_delay = resolution.at < (failed.retry_at if failed else row.active_at)
@@ -61,9 +62,11 @@ def tell_consumer(
     if will_retry and not (is_in_delay or is_settled_by_operator or renews_retry):
         return _store.Write()
 
-    # A consumer that has passed the event only in memory cannot save over a new revision, and so starts again.
+    # The consumer may have passed this event without having saved its cursor yet. If it saved after this commit, it
+    # would never act on the resolution. The new revision makes that save fail, so that it returns to the event.
     woken = replace(row, revision=next_revision(row, resolution.at))
-    if is_in_delay:  # The delay ends here, so an answer during the next round does not count as being in it.
+    # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
+    if is_in_delay:
         woken = replace(woken, active_at=resolution.at)
     rows = [(cursor_key(name), _store.encode(woken))]
     # A permanent failure has also kept the event's later effects from running. A program can finish that work itself.
@@ -71,7 +74,8 @@ def tell_consumer(
     is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
     is_resend_in_group = row.read_through is not None and last is not None and last.action == "retry"
     if is_unread or (is_resend_in_group and not leaves_work):
-        if row.read_through is not None:  # Such a consumer does not start again, so it must learn which event it is.
+        # A consumer with several workers doesn't restart its walk, so tell it which event to revisit.
+        if row.read_through is not None:
             rows.append((deferred.row_key(RESOLVED_EVENTS, name, resolution.event_position), b""))
         return _store.Write(rows=rows)
 
@@ -105,7 +109,8 @@ def _action_for_resolution(
     must_stay_failed = last is not None and blocks_retries(reader, last)  # A "skip" would let the later retries run.
     if (is_listed or must_stay_failed) and not resend:
         return None
-    # A queued retry may be running, and past this effect. A new request keeps it from being recorded as finished.
+    # The consumer may be running the queued retry, and already be past this effect. It would then record the retry as
+    # finished without having acted on the resolution. A new "retry" action makes it run the event again.
     is_queued = last is not None and last.action == "retry"
     return ActionRow(
         action="retry" if is_queued or resend else "skip",
@@ -182,7 +187,7 @@ def _has_data(record: object) -> bool:
 
 
 def blocks_retries(reader: _store.Reader, last: ActionRow) -> bool:
-    """Return whether an event's last action keeps later retries queued. As in a walk, a refusal holds up nothing."""
+    """Return whether an event's last action keeps later retries queued. A permanent failure never does."""
     if last.action != "failed":
         return False
     with contextlib.suppress(CorruptRecordError):  # A skipped event must not stop the consumer again.
@@ -198,7 +203,7 @@ def held_stop(last: ActionRow) -> Stop:
 
 
 def find_unfinished(reader: _store.Reader, name: str, position: int, encoded_keys: Sequence[bytes]) -> bytes | None:
-    """Return the key of an event's refused effect, or else of one that a crash or an error has left in doubt."""
+    """Return the key of an event's permanently failed effect, or else of an effect that is in doubt."""
     states = filter(ledger.is_open, (ledger.read_effect(reader, key) for key in encoded_keys))
     own = (state.record.key for state in states if state and state.record.consumer == name)
     return find_permanent_failure(reader, position, encoded_keys) or next(own, None)

@@ -1,6 +1,6 @@
 """Finds out whether work that was repeated after a restore has the content that it had before.
 
-Without a restore, the journal refuses a known ID with other content. A restore loses that content, so the log lines of
+Without a restore, the journal rejects a known ID with other content. A restore loses that content, so the log lines of
 events, commands and requests have a `content_digest`. Its first part stands for the ID, and its second for the content
 under that ID. Both depend on a secret that only the journal and its backups have, so a reader of the logs can neither
 test a guess nor see that two contents are equal. A digest that is missing, masked or from another secret matches no

@@ -55,10 +55,12 @@ def _storing(effect: LoggedEffectRow) -> dict[bytes, bytes | None]:
 
 
 def acknowledge(texts: list[str], note: str, reader: _store.Reader, _: object) -> _store.Write:
-    """Return the write that acknowledges those of some effects that are missing. Its answer lists their new rows."""
+    """Return the write that acknowledges each of these effects that is missing. Its `answer` lists their new rows."""
     rows = reader.get([row_keys(text).unacknowledged for text in texts])
     effects = [decode(row) for row in rows if row is not None]
-    head = int(reader.head())  # This makes the acknowledgement newer than any further lines from the lost period.
+    # An operator may supply more of the old logs after this acknowledgement. `_merge` prefers the higher position, so
+    # use the head. Otherwise a line from the lost period could undo the acknowledgement.
+    head = int(reader.head())
     acknowledged = [replace(each, acknowledgement=note, position=head) for each in effects if each.is_missing]
     changes = [change for each in acknowledged for change in _storing(each).items()]
     # 1.0.0rc6 would not find the moved row, and would repeat the effect.
@@ -144,7 +146,7 @@ def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
 
 
 def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
-    """Return whether an effect was accepted or attempted after its logged attempt. Refused attempts do not count."""
+    """Return whether an effect was accepted, or may have run, after its logged attempt."""
     entries = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
     if effect.failure and any(map(ledger.is_permanent, entries)):  # The failure has been recorded again.
         return True
@@ -156,7 +158,7 @@ def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffect
 
 
 def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
-    """Combine two readings of the logs, each of which may lack lines. A refusal does not undo a success."""
+    """Combine two readings of the logs, each of which may lack lines. A failure does not undo a success."""
     earlier, later = sorted(
         (stored, logged), key=lambda row: (row.position, row.is_overruled, _BY_CAUTION.index(row.outcome))
     )
@@ -195,7 +197,9 @@ def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _s
     # An operator may refund and acknowledge the effect while the caller looks it up. Without this guard, the caller
     # would then record the refunded charge as paid.
     write.guards[keys.acknowledged] = 0
-    if logged is None:  # If further logs have named the effect since, the caller has to read its row.
+    # An operator may confirm the restore with more logs after the caller found no row. If those logs name this effect,
+    # the write must fail, or the caller would repeat an effect that has already happened.
+    if logged is None:
         write.guards[keys.unacknowledged] = 0
     else:
         write.rows = (*write.rows, (keys.unacknowledged, None))

@@ -82,7 +82,7 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: _sto
     is_forgotten = _is_forgotten(call, logged, now)
     is_repeatable = call.options.guarantee is IDEMPOTENT and not is_forgotten
     if logged is not None and is_repeatable:
-        # The next intent continues the lost attempt. Even a refusal counts, because it may follow an unknown outcome.
+        # The next intent continues the lost attempt. Even a failure counts, because it may follow an unknown outcome.
         call.lost_since = logged.not_before or now
     else:
         call.lost_since = 0
@@ -143,6 +143,7 @@ def _recorded(reader: _store.Reader, state: ledger.State | None, restore: Restor
 
 def _was_attempted(reader: _store.Reader, state: ledger.State | None, *, after: int) -> bool:
     if state and state.record.phase not in (INTENT, ACCEPTED, CLEARED):
-        # A lookup or an operator has judged the attempt before this record, perhaps unaware of a lost one.
+        # A lookup or an operator may have judged an attempt from the backup, without knowing that a later attempt was
+        # lost. Go by the position of the intent, or we would omit the probe and could repeat the lost attempt.
         state = next((row for row in read_events(reader, state) if row.record.phase is INTENT), None)
     return state is not None and state.record.attempts > 0 and state.position > after

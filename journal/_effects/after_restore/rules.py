@@ -53,7 +53,7 @@ def logged_outcome(reports: Sequence[Report]) -> Logged | None:
 
 
 def has_open_attempt(reports: Sequence[Report]) -> bool:
-    """Return whether a logged attempt may have happened, even if a later one was refused."""
+    """Return whether a logged attempt may have happened, even if a later one was not performed."""
     return _count_open_attempts(reports) > 0
 
 
@@ -151,7 +151,8 @@ def plan_probe(facts: Facts, confirmation: Confirmation) -> Probe | None:
     """Return what the answers of the call's lookup mean, or `None` if the restore does not affect the call."""
     if facts.is_acknowledged:  # Neither a found charge nor a missing one tells whether it was refunded.
         return Probe("acknowledged-lost", "acknowledged-lost")
-    if facts.failure:  # The caller may have acted on it, and even an exact lookup may find the refused request.
+    # The caller may have acted on the failure, and even an exact lookup may find the request that failed.
+    if facts.failure:
         return Probe("found-after-refusal", failure=facts.failure)
     is_expected = _expects_result(facts, confirmation)
     if_found: Doubt | None = None if is_expected else "found-after-restore"

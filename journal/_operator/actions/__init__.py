@@ -1,9 +1,11 @@
-"""An operator's changes to consumers, timers and duplicates, and erasure.
+"""An operator's changes to effects, consumers and timers.
 
-erasure       removes content on request, and keeps the IDs and keys
-consumers     retries a consumer, skips its event, and moves or deletes its cursor
-streams       gives up a consumer's waiting events in one stream, or resends them
-timers        cancels a timer
-duplicates    acknowledges an effect that has happened twice
-losses        acknowledges the effects that are missing since a restore
+These modules do no I/O of their own. Their generators yield requests, which `journal._runtime` performs.
+
+    resolution  resolves or clears an effect
+    consumers   retries, pauses or resumes a consumer, skips or dismisses its event, and moves or deletes its cursor
+    streams     dismisses a consumer's waiting events in one stream, or resends them
+    timers      cancels a timer
+    duplicates  acknowledges an effect that has happened twice
+    losses      acknowledges the effects that are missing since a restore
 """

@@ -98,7 +98,7 @@ def _commit_if_chosen(
 def dismiss(
     ctx: Context, name: str, position: int, action: ActionRow, listed: CursorAction | None = None
 ) -> Steps[bool]:
-    """Give up an event that a consumer has skipped, or whose effect has failed. See `Admin.dismiss_event`."""
+    """Dismiss an event that a consumer has skipped, or whose effect has failed. See `Admin.dismiss_event`."""
     action = replace(action, position=check_int(position, "position"))
     yield from Read(partial(require_cursor, name=name))
     seen = yield from Read(
@@ -115,10 +115,12 @@ def dismiss(
             _check_resolved(reader, last)
             done = replace(action, stream=last.stream, op_id=last.op_id, key=last.key)
             return None if last.action == "dismiss" else (done, row)
-        # A dismissed event can be retried. For one that was handled, that would run any intent with a new key.
+        # The effect may have been retried successfully since `_find_failed` read it. Dismissing a handled event would
+        # let an operator retry it later, which would run any intent whose key has changed.
         if failed is None or ledger.read_effect(reader, failed.record.key) != failed:
             return None
-        # A running consumer passes a refusal before it saves its cursor.
+        # A running consumer moves on from a permanent failure at once, but saves its cursor later. If we went by the
+        # saved cursor alone, an operator who acts in between couldn't dismiss a failure that is already listed.
         is_passed = deferred.has_passed(reader, name, row, position) or ledger.is_permanent(failed.record)
         event = resolutions.readable_event(reader, row, position)
         if event is None or not is_passed:
@@ -130,7 +132,9 @@ def dismiss(
 
 def _check_resolved(reader: _store.Reader, last: ActionRow) -> None:
     """Raise if an event's retry has reached an effect whose outcome an operator has yet to check."""
-    if last.action not in ("failed", "retry") or not last.key:  # A retry stays queued if its process is killed.
+    # Check a queued retry too. If its process was killed during the effect, the action is still "retry", and we would
+    # dismiss an event whose effect may have happened.
+    if last.action not in ("failed", "retry") or not last.key:
         return
     record = ledger.record_of(ledger.read_effect(reader, last.key))
     if record is not None and resolutions.needs_resolution(record):
@@ -188,10 +192,10 @@ def skip(ctx: Context, name: str, position: int, action: ActionRow, *, force: bo
         row = require_cursor(reader, name)
         if not row.kind:
             raise ValueError(f"cursor {name!r} has no consumer; pass the event with `journal cursor --to {position}`")
-        refusal = f"consumer {name!r} is not stopped at position {position}; see `journal status` again"
+        not_stopped = f"consumer {name!r} is not stopped at position {position}; see `journal status` again"
         is_unread = not deferred.has_passed(reader, name, row, position) and row.stream == seen.stream
         if event is None or not is_unread or row.kind not in cursors.EFFECT_KINDS:
-            raise ValueError(refusal)
+            raise ValueError(not_stopped)
         is_next = is_first and row.cursor == seen.cursor
         failure = read_failure(reader, name, row, position)
         if failure == outdated:
@@ -200,13 +204,15 @@ def skip(ctx: Context, name: str, position: int, action: ActionRow, *, force: bo
         if has_failed_earlier:
             # After a restore, a lost skip has to be repeated before the consumer can reach its event.
             if not (force and _is_held(ctx, reader, name)):
-                raise ValueError(refusal)
+                raise ValueError(not_stopped)
             failure = None
+        # A retry may have succeeded since the operator saw the failure, before the consumer could save its cursor. A
+        # skip would then cut off the remaining effects of an event that is no longer stuck.
         if read_success(reader, failure):
-            raise ValueError(refusal)
+            raise ValueError(not_stopped)
         if not force:
-            if failure is None:  # A process that dies saves none.
-                raise ValueError(f"{refusal}, or use force if this event ends its process")
+            if failure is None:  # A process that crashes can't save a failure.
+                raise ValueError(f"{not_stopped}, or use force if this event ends its process")
             _check_outcomes_known(reader, name, replace(row, cursor=position - 1, failure=failure), position)
         key = None if failure is None else failure.key
         done = replace(action, previous=row.cursor, stream=event.stream, op_id=event.op_id, key=key)
@@ -236,7 +242,8 @@ def move(
     def choose(reader: _store.Reader) -> cursor_actions.Change:
         row = require_cursor(reader, name)
         is_unexpected = expected is not None and check_int(expected, "expected_position") != row.cursor
-        # Only the progress of a running consumer leaves the preview's checks valid.
+        # The preview ran outside this transaction. A running consumer may have advanced since, which is harmless. But
+        # if another operator has moved the cursor, the counts are stale, and we could run or drop effects unannounced.
         has_changed = row.cursor < seen.cursor or (row.kind, _start(row)) != (seen.kind, _start(seen))
         deletes_changed_row = target is None and row != seen
         if is_unexpected or has_changed or deletes_changed_row:
@@ -304,7 +311,7 @@ def _preview(name: str, row: CursorRow, to: object, store: _store.Store) -> Curs
 
 
 def _unread_resends(reader: _store.Reader, name: str, row: CursorRow, through: int) -> set[int]:
-    """Return the events up to a position that are to be sent again after an answer, but only because they are unread.
+    """Return the events up to a position that will be resent after a resolution only because they are unread.
 
     The resend of a passed event is stored as an action instead, and a move keeps that.
     """
@@ -324,7 +331,11 @@ def _commit(
 
 
 def moved_row(row: CursorRow, position: int, at: int) -> CursorRow:
-    """Return the row of a moved cursor. The owner stays, so that no standby overtakes its running effects."""
+    """Return the row of a moved cursor.
+
+    Keep the owner, which may still be running an effect. If we cleared it, a standby could claim the cursor at once,
+    and start later events before that effect has ended.
+    """
     return replace(row, cursor=position, at=at, active_at=at, failure=None, is_resting=False)
 
 

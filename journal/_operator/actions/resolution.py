@@ -243,7 +243,9 @@ def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
             raise EffectConflictError(key, _IS_HANDLED, record_of(state))
         yield from _reject_in_flight(ctx, key, state)
         lease = yield from Acquire(row_keys(encoded_key)[0], key, encoded_key, wait=False)
-        if lease is None:  # A call in this process is reconciling it.
+        # Another call in this process holds the key, for example during a lookup. If we cleared the effect under it,
+        # its write would conflict, and it would take the key for new and run the effect again.
+        if lease is None:
             own = yield from Read(lambda store: store.owner_status(ctx.store.owner))
             raise EffectInFlightError(key, own.pid if own else 0, record_of(state))
         try:
@@ -268,7 +270,9 @@ def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
 
 def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
     write = Write()
-    for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):  # Another process may have cleared it.
+    # Another process may have cleared the key since we saw the tombstone, and may be running the effect again. Write
+    # nothing in that case, or we would mark its new attempt as cleared.
+    for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):
         guarantee = row.record.guarantee
         write = tombstones.remove_key(row, now)
         write.records = [

@@ -1,8 +1,9 @@
-"""Giving up the waiting events of one stream, and resending those that were given up.
+"""Dismissing the waiting events of one stream, and resending the dismissed ones.
 
-Both store an ordinary action for each event, in several commits, while the consumer may be running. So events are given
-up from the last to the first, whose failure holds back the others until then. They are resent from the first to the
-last, because each may run at once. After an interruption, the same call finishes the work.
+Both store an ordinary action for each event, in several commits, while the consumer may be running. We dismiss from the
+last event to the first, because the first one's failure is what blocks the others. If it went first, the consumer would
+run them before our next commit. We resend from the first to the last, because the consumer may run each event as soon
+as it is queued. After an interruption, repeat the call to finish the work.
 """
 
 from __future__ import annotations
@@ -49,11 +50,12 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
     restored_at: int
 
     def dismiss(self) -> Steps[StreamChange]:
-        """Give up the stream's waiting events."""
+        """Dismiss the stream's waiting events."""
         events, blocked_at = yield from Read(self._read_waiting, is_long=True)
         effects = yield from Read(partial(self._read_effects, _UNSETTLED_TABLES), is_long=True)
         doubts = _in_doubt(effects) & events.keys()
-        # An event that is left out goes on, and may need the later ones, as an order needs its cancellation.
+        # Dismiss all events or none. An event that we left out would still run, and may need the later ones: an order
+        # would ship without its cancellation, for example.
         chosen = sorted(events) if self.force or not doubts else []
         changed = len(chosen)
         if not self.dry_run:
@@ -64,7 +66,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return StreamChange(changed, len(doubts), len(events) - changed, self.through)
 
     def resend(self) -> Steps[StreamChange]:
-        """Queue the stream's given-up events."""
+        """Queue the stream's dismissed events."""
         tables = (*_UNSETTLED_TABLES, ledger.phase_prefix(FAILED))
         effects = yield from Read(partial(self._read_effects, tables), is_long=True)
         failures = {
@@ -84,7 +86,9 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             for batch in _split_at(chosen, failures):
                 if failure := failures.get(batch[0]):
                     yield from self._withdraw(failure)
-                # A withdrawal stores a skip. After a restore, only the times show that the retry has followed it.
+                # Take the time after `_withdraw`, which stores a skip. After a restore, only their times show the order
+                # of the two actions, and with an earlier time the retry would appear to have been overridden by the
+                # skip.
                 yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
         return StreamChange(len(chosen), len(doubts & events), len(events) - len(chosen), self.through, handled_later)
 
@@ -109,7 +113,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return found
 
     def _read_waiting(self, reader: _store.Reader) -> tuple[dict[int, str], int]:
-        """Return the ID of each waiting or skipped event by position, and the failed event that holds them up, or 0."""
+        """Return the ID of each waiting or skipped event by position, and the failed event that blocks them, or 0."""
         row, index = self._read_row(reader), self._read_index(reader)
         pages = reading.Scan(reader, self.stream, row.cursor, through=self.through).remaining(self.through)
         later = {event.position: event.op_id for page in pages for event in page if event.position not in index.passed}
@@ -120,7 +124,8 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         blocked_at = next(failed, 0)
         if not blocked_at and row.failure and (event := delays.read_failed_event(reader, row)):
             blocked_at = event.position
-        # With `ordered_by`, some events of a stream can pass a failure. The unread ones may then be about to run too.
+        # With `ordered_by`, some events of a stream can overtake a failure. The consumer may then have started events
+        # that its saved row still shows as unread. Leave those out, or we could dismiss an event that has run.
         last_passed = max(later.keys() - unpassed, default=0)
         if blocked_at > last_passed:
             return events, blocked_at
@@ -147,7 +152,8 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         if following is None:
             return 0
 
-        # The cursor is saved late, and doesn't show that an event has failed halfway. Only the effects show that.
+        # The consumer may have run a later event without saving its cursor yet, or have failed halfway through it. Look
+        # at the effects too, or we could resend an order after its cancellation has run.
         succeeded = self._read_succeeded(reader, following.position)
         in_doubt = _in_doubt(self._read_effects(_UNSETTLED_TABLES, reader))
         pages = reading.Scan(reader, self.stream, first).remaining(sys.maxsize)
@@ -169,7 +175,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return positions
 
     def _of_stream(self, lasts: dict[int, ActionRow]) -> dict[int, str]:
-        """Return the IDs of those of some skipped or dismissed events that are selected."""
+        """Return the IDs of the skipped or dismissed events that belong to this stream, up to `through`."""
         return {
             position: last.op_id or ""
             for position, last in lasts.items()
@@ -179,17 +185,21 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
     def _choose_dismissals(
         self, batch: dict[int, str], blocked_at: int, reader: _store.Reader
     ) -> cursor_actions.Change | None:
-        """Dismiss those of some events that still wait."""
+        """Dismiss the events of a batch that are still waiting."""
         row = self._read_row(reader)
         failure = read_failure(reader, self.name, row, blocked_at)
         is_its_failure = failure is not None and (failure.position > 0 or row.cursor < blocked_at)
         is_blocked = failure is not None and is_its_failure and not read_success(reader, failure)
-        if 0 < blocked_at <= max(batch) and not is_blocked:  # These events may have run, although no save shows it yet.
+        # The blocking event's retry may have succeeded since we listed the events. The consumer then runs the others
+        # before it saves its cursor, and we would record events as dismissed although they have run.
+        if 0 < blocked_at <= max(batch) and not is_blocked:
             return None
         index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
         waiting = (deferred.unpassed(reader, self.name, row, batch) - index.passed) | (batch.keys() & index.skipped)
         effects = self._read_effects(_UNSETTLED_TABLES, reader)
-        if not self.force and waiting & _in_doubt(effects):  # An attempt has begun meanwhile.
+        # The consumer may have started an attempt since `dismiss` checked for effects in doubt. Check again inside the
+        # transaction, or we would dismiss an event whose effect may be happening right now.
+        if not self.force and waiting & _in_doubt(effects):
             return None
         if failure and not failure.position and blocked_at in waiting:  # It is the cursor's next event.
             row = moved_row(row, blocked_at, self.action.at)
@@ -198,7 +208,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return (*actions, row) if actions else None
 
     def _choose_retries(self, batch: list[int], now: int, reader: _store.Reader) -> cursor_actions.Change | None:
-        """Queue those of some events that are still given up. The consumer returns to an unread one by itself."""
+        """Queue the events of a batch that are still dismissed. The consumer reaches unread ones by itself."""
         index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
         lasts = cursor_actions.read_lasts(reader, self.name, set(batch) - index.queued, index)
         actions = [replace(self._action_on(position, last.op_id, last.key), at=now) for position, last in lasts.items()]
@@ -208,7 +218,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return replace(self.action, position=position, stream=self.stream, op_id=op_id, key=key)
 
     def _withdraw(self, failure: ledger.State) -> Steps[None]:
-        """Let a refused effect run again."""
+        """Let a permanently failed effect run again."""
         key, actor = decode_key(failure.record.key), self.action.actor
         outcome, reason = NotPerformed("resent with its stream"), f"{self.action.reason} (by {actor})"
         return resolution.resolve(self.ctx, key, outcome, failure.position, reason, actor=actor)
@@ -219,7 +229,8 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         count = yield from cursor_actions.commit(self.name, choose, self.restored_at, self.ctx.action_indexes)
         if self.ctx.store.restored_at != self.restored_at:
             raise ValueError(f"a failover has lost commits while stream {self.stream!r} was changed; repeat the call")
-        # The consumer starts nothing until it has read each commit, so they must not follow each other at once.
+        # Each commit trips the consumer's fence, and it can't start any effect until it has read the new actions. Give
+        # it time to do so, or back-to-back commits would starve its healthy streams.
         if count == ROWS_PER_COMMIT:
             yield from sleep(self.ctx.monotonic() - began_at, Read(reading.head))
         return count
@@ -235,7 +246,11 @@ def _in_doubt(effects: dict[int, list[ledger.State]]) -> set[int]:
 
 
 def _split_at(positions: list[int], failures: dict[int, ledger.State]) -> list[list[int]]:
-    """Split events into commits. A refusal starts one, because its event may run as soon as it is withdrawn."""
+    """Split events into commits, starting a new one at each permanent failure.
+
+    The consumer may run such an event as soon as its failure is withdrawn. The earlier events must be queued by then,
+    or it would overtake them.
+    """
     batches: list[list[int]] = []
     for position in positions:
         if not batches or position in failures or len(batches[-1]) == ROWS_PER_COMMIT:
