@@ -90,7 +90,7 @@ class Consumer(ABC):
         """Keep the cursor moving, until `Control.stop` or an exception that cannot be retried."""
         name = self._cursor.name
         if self._ctx.consumers.setdefault(name, self) is not self:
-            raise ValueError(f"consumer {name!r} is already running in this process; give each consumer its own name")
+            raise ValueError(f"consumer {name!r} is already running in this process. Give each consumer its own name.")
         has_cursor = False
         while not self.control.is_stopping():
             try:

@@ -54,12 +54,15 @@ def recover(
     if not isinstance(from_cursor, str):
         if start is not None or seconds:
             option = f"max_sleep={max_sleep!r}" if start is None else f"start={start!r:.80}"
-            raise ValueError(f"{option} needs a saved cursor; pass its name as from_cursor")
+            raise ValueError(f"{option} needs a saved cursor. Pass its name as from_cursor.")
         return numbered.recover(ctx, hooks, from_cursor, options, deadline)
     if from_cursor.strip().isdigit():  # For example, a position that was read from a file.
-        raise TypeError(f"from_cursor must be an int or a cursor's name, not {from_cursor!r}; convert it with int()")
+        raise TypeError(
+            f"from_cursor must be an int or a cursor's name, not {from_cursor!r}. "
+            "If it is a position, convert it with int()."
+        )
     if options.limit is not None:
-        raise ValueError("limit needs a position as from_cursor; use cursor() and save_cursor()")
+        raise ValueError("limit needs a position as from_cursor. To keep your place, use cursor() and save_cursor().")
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
 
 

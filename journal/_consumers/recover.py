@@ -50,7 +50,7 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
     stream = check_optional_stream(options.stream)
     check_function(options.intents, "intents", ("committed",), ctx.is_async, may_yield=True)
     if inspect.isasyncgenfunction(options.intents) and not ctx.is_async:
-        raise TypeError("intents is an async generator function; pass a plain one, or use journal.open_async")
+        raise TypeError("intents is an async generator function. Pass a plain one, or use journal.open_async.")
     for name, answers in ANSWERS.items():
         policy = getattr(options, name)
         if not isinstance(policy, str):
@@ -63,7 +63,7 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
     check_limit(options.limit)
     ordered_by = options.ordered_by
     if is_coroutine_function(ordered_by):
-        raise TypeError("ordered_by must not be a coroutine function; compute its result from the event alone")
+        raise TypeError("ordered_by must not be a coroutine function. Compute its result from the event alone.")
     if callable(ordered_by):
         check_function(ordered_by, "ordered_by", ("committed",))
         ordered_by = partial(_ordering_key, ctx, ordered_by)

@@ -80,8 +80,8 @@ class EffectRounds:
             yield from Read(lambda store: has_had_events(store, cursor.stream) and not cursor.read(store), is_long=True)
         ):
             raise ValueError(
-                f"consumer {cursor.name!r} is new, but there are events already; pass start='beginning' to handle "
-                "them or start='end' to skip them, or use its old name if it was renamed"
+                f"consumer {cursor.name!r} is new, but there are events already. Pass start='beginning' to handle "
+                "them or start='end' to skip them. If you renamed the consumer, use its old name."
             )
         yield from cursor.create(position)
 
@@ -131,7 +131,7 @@ class EffectRounds:
             return None
         position, last = found
         if last.action != "retry":
-            return resolutions.held_stop(last) if self._may_have_followers() else None
+            return resolutions.blocking_stop(last) if self._may_have_followers() else None
         ending = yield from self._retry_skipped(position, last)
         if ending is None and self._options.must_stop():
             return Stop(position, last.stream or "", last.op_id or "", None, "timeout")

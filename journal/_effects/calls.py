@@ -104,12 +104,10 @@ class EffectCall(msgspec.Struct):
         if entry.guarantee is not self.options.guarantee and is_in_doubt:
             return (
                 f"it was started as {entry.guarantee.label}, may have happened, and this call is "
-                f"{self.options.guarantee.label}; call it with its earlier idempotent=, or resolve it"
+                f"{self.options.guarantee.label}. Call it with its earlier idempotent=, or resolve it"
             )
         if are_different_requests(self.request, entry.request):
-            return (
-                "it was started with a different request; use another key only if this is meant to be a second effect"
-            )
+            return "it was started with a different request. If this is meant to be a second effect, use another key"
         return None
 
     def result(self, state: State) -> Any:
@@ -243,6 +241,8 @@ def load_result(key: Key, returns: TypeCodec, position: int, stored: bytes, *, i
         fix = "set returns= to a union of the old and the new type"
         if is_resolved:
             fix = f"resolve it again with a value of that type, or {fix}"
-        raise TypeError(f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; {fix}") from error
+        raise TypeError(
+            f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}. To read it, {fix}."
+        ) from error
     except msgspec.DecodeError as error:
         raise CorruptRecordError(position, "its value is not valid JSON", key) from error

@@ -336,8 +336,8 @@ def _check_answer(answer: Any) -> None:
     is_empty = answer == 0 if is_number else isinstance(answer, Sized) and len(answer) == 0
     if is_empty or answer is True:
         raise TypeError(
-            f"reconcile returned {answer!r}, which is ambiguous; return None if the effect was not found, "
-            "or Found(value) to record this value as the result"
+            f"reconcile returned {answer!r}, which is ambiguous. Return None if the effect was not found, "
+            "or Found(value) to record this value as the result."
         )
 
 

@@ -20,8 +20,8 @@ from recovery.retry import to_seconds
 IDEMPOTENT_DEFAULT: Final = timedelta(hours=23)
 """The period of `run_effect`, and of an `Intent` that declares nothing. Many providers remember a key for one day."""
 _IDEMPOTENT_ADVICE: Final = (
-    "pass a little less than the time for which the provider remembers a key, as in idempotent=timedelta(hours=23), "
-    "or idempotent='forever' if a repeat is always safe"
+    "Pass a little less than the time for which the provider remembers a key, as in idempotent=timedelta(hours=23), "
+    "or idempotent='forever' if a repeat is always safe."
 )
 _other_options: Final = attrgetter(
     "permanent", "not_performed", "on_uncertain", "grace", "run_timeout", "reconcile_timeout"
@@ -115,8 +115,8 @@ def check_run_effect(idempotent: object) -> None:
     """Raise `ValueError` for the values of `idempotent` that only `run_effect` rejects."""
     if idempotent is False or idempotent is None:
         raise ValueError(
-            f"run_effect repeats its effect, so idempotent cannot be {idempotent}; "
-            "pass a duration or 'forever', or call effect() if a repeat is not safe"
+            f"run_effect repeats its effect, so idempotent cannot be {idempotent}. "
+            "Pass a duration or 'forever'. If a repeat is not safe, call effect() instead."
         )
 
 
@@ -124,19 +124,21 @@ def _window(idempotent: Any) -> int:
     if idempotent is False or idempotent == "forever":
         return 0
     if idempotent is True:
-        raise ValueError(f"idempotent=True does not state for how long a repeat is safe; {_IDEMPOTENT_ADVICE}")
+        raise ValueError(f"idempotent=True does not state for how long a repeat is safe. {_IDEMPOTENT_ADVICE}")
     if not isinstance(idempotent, int | float | timedelta):
         error_type = ValueError if isinstance(idempotent, str) else TypeError
-        raise error_type(f"idempotent must be a duration, 'forever' or False, not {idempotent!r}; {_IDEMPOTENT_ADVICE}")
+        raise error_type(f"idempotent must be a duration, 'forever' or False, not {idempotent!r}. {_IDEMPOTENT_ADVICE}")
     try:
         return nanoseconds(to_seconds(idempotent, "idempotent", allow_zero=False))
     except ValueError as error:
-        raise ValueError(f"{error}; pass 'forever' if a repeat is always safe, or False if it never is") from None
+        raise ValueError(f"{error}. Pass 'forever' if a repeat is always safe, or False if it never is.") from None
 
 
 def _permanent_types(permanent: Any) -> tuple[type[Exception], ...]:
     types = exception_types(permanent, "permanent")
     for each in types:
         if not may_be_permanent(each):
-            raise ValueError(f"permanent cannot include {each.__name__}; raise and list an exception class of your own")
+            raise ValueError(
+                f"permanent cannot include {each.__name__}. Raise and list an exception class of your own."
+            )
     return types

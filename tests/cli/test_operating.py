@@ -143,7 +143,7 @@ def test_bulk_resend_skips_an_effect_whose_result_was_rejected(invoices: Invoice
 
     invoices.recover()
     assert invoices.charges == ["a"]
-    assert "resolve it as accepted" in result.stderr
+    assert "Resolve it as accepted" in result.stderr
 
 
 def test_resolve_never_offers_what_would_be_refused(invoices: Invoices, command: Command) -> None:

@@ -81,7 +81,7 @@ class Saver:
             yield from self._cursor.replace_row(replace(self._cursor.row, crashes=self.crashes))
 
     def note_progress(self) -> None:
-        """Update the position that `close` saves if it gives up waiting for the running events."""
+        """Update the position that `close` saves if it stops waiting for the running events."""
         self._cursor.position = self._scheduler.settled_through(self._cursor.row.cursor)
 
     def has_changes(self) -> bool:

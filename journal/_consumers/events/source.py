@@ -237,8 +237,8 @@ class JournalSource:
 def _raise_unless_lost(position: int, reader: _store.Reader) -> None:
     if surviving_cursor(reader, position, reader.head()) == position:
         problem = (
-            f"the event at position {position} was deleted after this call had read it, so its effects cannot run; "
-            "continue from a saved cursor, which keeps its unread events"
+            f"the event at position {position} was deleted after this call had read it, so its effects cannot run. "
+            "Use a saved cursor, which protects its unread events from deletion."
         )
         raise errors.CompactedCursorError(position - 1, max(position, read_floor(reader, None)), problem=problem)
 

@@ -49,9 +49,9 @@ def check_beginning(reader: _store.Reader, name: str, stream: str | None) -> Non
         stream_argument = "" if stream is None else f", stream={stream!r}"
         error.problem = (
             f"consumer {name!r} cannot start at the beginning, because events are compacted through position "
-            f"{error.floor}; to skip all events up to there, first call "
-            f"save_cursor({name!r}, {error.floor}{stream_argument}) on a handle from journal.open(), "
-            "or pass start='end' to skip the later ones too"
+            f"{error.floor}. To skip all events up to there, first call "
+            f"save_cursor({name!r}, {error.floor}{stream_argument}) on a handle from journal.open(). "
+            "To skip the later ones too, pass start='end'."
         )
         raise
 
@@ -74,8 +74,8 @@ def wait_for_cursor(ctx: Context, name: str, position: int, timeout: Duration, *
         yield from bounded(ctx, _wait_until(ctx, read, deadline), deadline)
     except DeadlineError:
         raise TimeoutError(
-            f"cursor {name!r} did not reach position {position} within {seconds:g} seconds; "
-            "check that a consumer with this name is running, and look for its errors in the log"
+            f"cursor {name!r} did not reach position {position} within {seconds:g} seconds. "
+            "Check that a consumer with this name is running, and look for its errors in the log."
         ) from None
 
 

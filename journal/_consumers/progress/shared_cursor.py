@@ -35,9 +35,9 @@ class SharedCursor(CursorView):
         if row.kind is None:  # Until now, the program has saved it.
             yield from self.replace_row(replace(row, stream=self.stream, kind=RECOVER_KIND, start=row.cursor))
         elif row.kind not in EFFECT_KINDS:
-            raise ValueError(f"cursor {self.name!r} belongs to a read model; use a new name")
+            raise ValueError(f"cursor {self.name!r} belongs to a read model. Use a new name.")
         elif row.stream != self.stream:
-            raise ValueError(f"cursor {self.name!r} belongs to all streams; leave out stream=, or use a new name")
+            raise ValueError(f"cursor {self.name!r} belongs to all streams. Leave out stream=, or use a new name.")
         return True
 
     def save_with(self, position: int, outcome: StoredEffectEvent) -> _store.Pending | None:

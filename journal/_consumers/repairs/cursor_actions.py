@@ -228,11 +228,11 @@ def check_deletable(reader: _store.Reader, name: str) -> None:
     """Raise if deleting a cursor would dismiss skipped events, or end its pause."""
     index = read_index(reader, name, {})
     if index.pause is not None:
-        raise ValueError(f"consumer {name!r} is paused; resume it before you delete its cursor")
+        raise ValueError(f"consumer {name!r} is paused. Resume it before you delete its cursor.")
     if index.skipped:
         raise ValueError(
-            f"consumer {name!r} has skipped events ({len(index.skipped):,}); retry them, "
-            "or give them up with `journal cursor --delete --force`"
+            f"consumer {name!r} has skipped events ({len(index.skipped):,}). Retry them, "
+            "or dismiss them with `journal cursor --delete --force`."
         )
 
 

@@ -129,16 +129,16 @@ def _check_resend(reader: _store.Reader, entry: StoredEffectEvent, indexes: curs
     key = decode_key(entry.key)
     row = cursor_of(reader, entry)
     if row is None or readable_event(reader, row, entry.event_position) is None:
-        problem = f"consumer {entry.consumer!r} can no longer read its event; resolve it without resend"
+        problem = f"consumer {entry.consumer!r} can no longer read its event. Resolve it without resend"
         raise EffectConflictError(key, problem)
     last = cursor_actions.read_last(reader, entry.consumer, entry.event_position, indexes)
     if last is None:
         return
     if last.action == "dismiss":
-        raise EffectConflictError(key, "its event was dismissed; resolve it without resend, and then retry the event")
+        raise EffectConflictError(key, "its event was dismissed. Resolve it without resend, and then retry the event")
     is_resolved = entry.phase is records.FAILED and entry.via is records.VIA_RESOLVE
     if last.action == "retry" and is_resolved:
-        raise EffectConflictError(key, f"its retry is already queued; let consumer {entry.consumer!r} run")
+        raise EffectConflictError(key, f"its retry is already queued. Let consumer {entry.consumer!r} run")
 
 
 def cursor_of(reader: _store.Reader, entry: StoredEffectEvent) -> CursorRow | None:
@@ -195,7 +195,7 @@ def blocks_retries(reader: _store.Reader, last: ActionRow) -> bool:
     return True
 
 
-def held_stop(last: ActionRow) -> Stop:
+def blocking_stop(last: ActionRow) -> Stop:
     """Return the stop at an event for which `blocks_retries` is true, if later events may be waiting for it."""
     key = None if last.key is None else decode_key(last.key)
     error = RuntimeError("the retry of this event has failed, and later events wait for it; retry or dismiss it")

@@ -51,8 +51,8 @@ def retry(
             return None
         if failed_key := resolutions.find_permanent_failure(reader, skipped, [last.key]):
             raise ValueError(
-                f"effect {decode_key(failed_key)!r} was refused, so a retry would not send it; "
-                "resolve it as not performed, as `journal show` describes"
+                f"effect {decode_key(failed_key)!r} failed permanently, and a retry would not send it. "
+                "If you want to run it again, resolve it as not performed, as `journal show` describes."
             )
         return replace(action, position=last.position, stream=last.stream, op_id=last.op_id, key=last.key), row
 
@@ -65,7 +65,7 @@ def pause(ctx: Context, name: str, action: ActionRow) -> Steps[bool]:
     def choose(reader: _store.Reader) -> cursor_actions.Change | None:
         row = require_cursor(reader, name)
         if row.kind not in cursors.EFFECT_KINDS:
-            raise ValueError(f"cursor {name!r} runs no effects; pass the name of a consumer or of a call of recover()")
+            raise ValueError(f"cursor {name!r} runs no effects. Pass a name that consume() or recover() uses.")
         is_paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause is not None
         return None if is_paused else (action, row)
 
@@ -140,7 +140,7 @@ def _check_resolved(reader: _store.Reader, last: ActionRow) -> None:
     if record is not None and resolutions.needs_resolution(record):
         raise ValueError(
             f"cannot dismiss the event at position {last.position}, because its effect {record.key!r} may have "
-            "happened; check the provider, and resolve the effect first"
+            "happened. Check the provider, and resolve the effect first."
         )
 
 
@@ -191,8 +191,10 @@ def skip(ctx: Context, name: str, position: int, action: ActionRow, *, force: bo
     def choose(reader: _store.Reader) -> cursor_actions.Change:
         row = require_cursor(reader, name)
         if not row.kind:
-            raise ValueError(f"cursor {name!r} has no consumer; pass the event with `journal cursor --to {position}`")
-        not_stopped = f"consumer {name!r} is not stopped at position {position}; see `journal status` again"
+            raise ValueError(
+                f"cursor {name!r} has no consumer. To pass the event, use `journal cursor --to {position}`."
+            )
+        not_stopped = f"consumer {name!r} is not stopped at position {position}. Check `journal status` again."
         is_unread = not deferred.has_passed(reader, name, row, position) and row.stream == seen.stream
         if event is None or not is_unread or row.kind not in cursors.EFFECT_KINDS:
             raise ValueError(not_stopped)
@@ -212,7 +214,7 @@ def skip(ctx: Context, name: str, position: int, action: ActionRow, *, force: bo
             raise ValueError(not_stopped)
         if not force:
             if failure is None:  # A process that crashes can't save a failure.
-                raise ValueError(f"{not_stopped}, or use force if this event ends its process")
+                raise ValueError(f"{not_stopped} If this event crashes its process, use force.")
             _check_outcomes_known(reader, name, replace(row, cursor=position - 1, failure=failure), position)
         key = None if failure is None else failure.key
         done = replace(action, previous=row.cursor, stream=event.stream, op_id=event.op_id, key=key)
@@ -247,11 +249,11 @@ def move(
         has_changed = row.cursor < seen.cursor or (row.kind, _start(row)) != (seen.kind, _start(seen))
         deletes_changed_row = target is None and row != seen
         if is_unexpected or has_changed or deletes_changed_row:
-            raise ValueError(f"cursor {name!r} has changed, and is at position {row.cursor}; preview the move again")
+            raise ValueError(f"cursor {name!r} has changed, and is at position {row.cursor}. Preview the move again.")
         if preview.unhandled and not force:
             raise ValueError(
                 f"consumer {name!r} may never have handled {preview.unhandled:,} of these events, and would run their "
-                f"effects now; move it to {_start(row)} or later, or use force"
+                f"effects now. Move it to {_start(row)} or later. If you want those effects to run, use force."
             )
         may_skip_events = target is None or target > row.cursor
         if not force and may_skip_events:
@@ -261,7 +263,7 @@ def move(
         if not force and preview.resends:
             raise ValueError(
                 f"consumer {name!r} has yet to resend {preview.resends:,} of these events, which would then never be "
-                "sent; let it run first, or use force"
+                "sent. Let it run first. If you no longer want them sent, use force."
             )
         done = replace(action, position=target, previous=row.cursor)
         if target is None:
@@ -287,7 +289,7 @@ def _preview(name: str, row: CursorRow, to: object, store: _store.Store) -> Curs
         _check_movable(name, row)
         streams.check_cursor(store, row.stream, target)
     elif ownership.is_running(store, row):
-        raise ValueError(f"consumer {name!r} is running; remove it from the code before you delete its cursor")
+        raise ValueError(f"consumer {name!r} is running. Remove it from the code before you delete its cursor.")
     past = cursor_actions.read_actions(store, name)
     passed = cursor_actions.read_passed(store, past)
     after, through = sorted((target, row.cursor))
@@ -327,7 +329,7 @@ def _commit(
     name: str, choose: Callable[[_store.Reader], cursor_actions.Change], restored_at: int | None
 ) -> Steps[None]:
     if not (yield from cursor_actions.commit(name, choose, restored_at, {})):
-        raise ValueError(f"cursor {name!r} was not changed, because a failover has lost commits; see `journal status`")
+        raise ValueError(f"cursor {name!r} was not changed, because a failover has lost commits. See `journal status`.")
 
 
 def moved_row(row: CursorRow, position: int, at: int) -> CursorRow:
@@ -347,15 +349,15 @@ def require_cursor(reader: _store.Reader, name: str) -> CursorRow:
     """Read a cursor that an operator has named. Raise `ValueError` if there is none."""
     row = cursors.read_row(reader, name)
     if row is None:
-        raise ValueError(f"no consumer has the name {name!r}; list them with `journal status`")
+        raise ValueError(f"no consumer has the name {name!r}. List the consumers with `journal status`.")
     return row
 
 
 def _check_movable(name: str, row: CursorRow) -> None:
     if row.kind in cursors.READ_MODEL_KINDS:
         raise ValueError(
-            f"consumer {name!r} is a read model, which continues from its own checkpoint; "
-            "change its function to handle or ignore the event, or rebuild the read model"
+            f"consumer {name!r} is a read model, which continues from its own checkpoint. "
+            "Change its function to handle or ignore the event, or rebuild the read model."
         )
 
 
@@ -393,5 +395,5 @@ def _check_outcomes_known(reader: _store.Reader, name: str, row: CursorRow, thro
     unfinished = chain(_store.scan_all(reader, _store.OPEN), _store.scan_all(reader, _store.UNRESOLVED))
     for state in _store.checked(unfinished):
         if cursor_actions.needs_force(name, row, through, state.record):
-            problem = "it may have happened; use force to go on, and then check the provider and resolve it"
+            problem = "it may have happened. Check the provider and resolve it. If that has to wait, use force"
             raise EffectConflictError(decode_key(state.record.key), problem, ledger.record_of(state))

@@ -67,8 +67,8 @@ _WAS_HANDLED: Final = (
     "Resolve it as not performed, which records that failure again without sending the effect"
 )
 _IS_ACCEPTED: Final = (
-    "it is accepted and cannot be resolved again, because its result may be in use; "
-    "if it did not really happen, perform it by hand (no command reruns it; in Python, see Journal.clear_effect)"
+    "it is accepted and cannot be resolved again, because its result may be in use. "
+    "If it did not really happen, perform it by hand (no command reruns it; in Python, see Journal.clear_effect)"
 )
 
 
@@ -117,17 +117,17 @@ def _plan(
     state = yield from Read(partial(read_state, encoded_key=encoded_key))
     record = record_of(state)
     if state is None or record is None:
-        raise EffectConflictError(key, "it has no record to resolve; check the key")
+        raise EffectConflictError(key, "it has no record to resolve. Check the key")
     if is_handled(state.record):
         raise EffectConflictError(key, _IS_HANDLED, record)
     if record.position != expected_position:
-        problem = f"it has changed (now at position {record.position}, expected {expected_position}); read it again"
+        problem = f"it has changed (now at position {record.position}, expected {expected_position}). Read it again"
         raise EffectConflictError(key, problem, record)
     if record.phase == "accepted" and phase is not ACCEPTED:
         raise EffectConflictError(key, _IS_ACCEPTED, record)
     if outcome == "as-found":
         if not is_found(state.record):
-            raise EffectConflictError(key, "it has no found result to accept; give its outcome instead", record)
+            raise EffectConflictError(key, "it has no found result to accept. Give its outcome instead", record)
         fields["proof"] = state.record.proof
     if phase is FAILED:
         yield from _reject_in_flight(ctx, key, state)
@@ -145,7 +145,7 @@ def _plan(
                 lambda store: cursor_actions.read_index(store, entry.consumer, ctx.action_indexes), is_long=True
             )
     if resend and not entry.consumer:
-        problem = "no consumer has attempted it; resolve it without resend, and call it from the application"
+        problem = "no consumer has attempted it. Resolve it without resend, and call it from the application"
         raise EffectConflictError(key, problem, record)
     decision = _telling_consumer(ctx, write, state.record, entry, actor, resend=resend)
     if phase is FAILED:
@@ -193,7 +193,7 @@ def _if_correctable(key: Any, state: Row, actor: str | None, decision: Decision,
 def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
     """Apply a decision, unless the effect's function has returned and its result was rejected or arrived late."""
     if has_succeeded(state.record) or has_late_success(reader, state.record):
-        problem = "its history shows that an attempt succeeded; resolve it as accepted"
+        problem = "its history shows that an attempt succeeded. Resolve it as accepted"
         raise EffectConflictError(key, problem, record_of(state))
     return decision.decide(reader, cache)
 

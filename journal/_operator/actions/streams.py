@@ -96,8 +96,8 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         row = require_cursor(reader, self.name)
         if row.kind not in cursors.EFFECT_KINDS or row.stream not in (None, self.stream):
             raise ValueError(
-                f"cursor {self.name!r} runs no effects for stream {self.stream!r}; "
-                "pass the name of a consumer or of a call of recover() that reads it"
+                f"cursor {self.name!r} runs no effects for stream {self.stream!r}. "
+                "Pass the name of a consumer or of a call of recover() that reads it."
             )
         return row
 
@@ -228,7 +228,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         yield from Read(self._read_index, is_long=True)  # This only saves reads in the decision.
         count = yield from cursor_actions.commit(self.name, choose, self.restored_at, self.ctx.action_indexes)
         if self.ctx.store.restored_at != self.restored_at:
-            raise ValueError(f"a failover has lost commits while stream {self.stream!r} was changed; repeat the call")
+            raise ValueError(f"a failover has lost commits while stream {self.stream!r} was changed. Repeat the call.")
         # Each commit trips the consumer's fence, and it can't start any effect until it has read the new actions. Give
         # it time to do so, or back-to-back commits would starve its healthy streams.
         if count == ROWS_PER_COMMIT:

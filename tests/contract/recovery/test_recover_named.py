@@ -259,7 +259,7 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
     if history == "pruned effect":
         mailer.j.prune_effects(settled_before=clock.advance())
 
-    with pytest.raises(ValueError, match="pass start="):
+    with pytest.raises(ValueError, match="Pass start="):
         mailer.recover()
     assert mailer.sent == []
 
@@ -334,7 +334,7 @@ def test_new_name_runs_nothing_while_the_only_effect_has_no_outcome(mailer: Mail
     mailer.order("ann")
 
     def old_release() -> None:
-        with pytest.raises(ValueError, match="pass start="):
+        with pytest.raises(ValueError, match="Pass start="):
             mailer.other.recover("mails", intents=mailer.intents)
 
     settled = mailer.j.recover(0, intents=lambda _: [Intent("old key", old_release, idempotent=False)])

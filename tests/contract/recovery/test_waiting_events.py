@@ -748,7 +748,7 @@ def test_skip_and_dismissal_ask_whether_the_consumer_has_passed_the_event(payrol
 
     with pytest.raises(ValueError, match="is not stopped at"):
         admin.skip_event("wages", positions["bob 1"], force=True, **BY)
-    with pytest.raises(ValueError, match="or use force"):
+    with pytest.raises(ValueError, match="use force"):
         admin.skip_event("wages", positions["ann 2"], **BY)
     assert not admin.dismiss_event("wages", positions["cat 1"], **BY)
     assert not admin.retry_consumer("wages", skipped=positions["ann 2"], **BY)
