@@ -46,6 +46,13 @@ def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[
     pytest.fail(f"a situation never occurred: {coverage}")
 
 
+def test_each_planted_bug_replaces_a_function_that_exists() -> None:
+    """The search for these bugs runs only nightly, which is too late to tell the author of a rename."""
+    for bugs in WORKLOADS.values():
+        for name, bug in bugs.items():
+            assert hasattr(bug.target, bug.attribute), name
+
+
 @pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "workload, bug",
