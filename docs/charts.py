@@ -1,4 +1,4 @@
-"""Draw docs/peers.svg from the saved output of `python -m benchmarks events`."""
+"""Draw docs/peers.svg from the saved output of `python -m benchmarks throughput.events`."""
 
 import pathlib
 import re

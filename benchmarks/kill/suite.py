@@ -16,12 +16,13 @@ TIMEOUT_SECONDS = 120
 """A process needs a few seconds. This only ends one that hangs."""
 
 CAPTION = """\
-The charges for one order, as the provider counted them. The right number is 1. Each service got SIGKILL after the
-charge and before its record, unless the row says otherwise, and was then restarted."""
+The charges for one order, as the provider counted them. The right number is 1. Unless the row says otherwise,
+each service was killed with SIGKILL after charging but before saving the receipt, and was then restarted."""
 NOTES = """
 *Uncertain* means that the journal does not know whether the charge happened, and that the order waits for an operator.
 An `Intent` that declares nothing is repeated with a warning. `idempotent` is an option of the journal only.
-All systems get the same lookup. The journal calls it after an interruption, and the others before every charge."""
+A lookup asks the provider whether the charge exists. The journal calls it as `reconcile` after a crash, while the other
+libraries call it before every charge."""
 
 
 def _run_service(arguments: list[str], *, expected_status: int) -> str:
@@ -32,14 +33,14 @@ def _run_service(arguments: list[str], *, expected_status: int) -> str:
     return result.stdout.strip()
 
 
-def _kill_and_restart(disk: Path, part: str, system: str) -> str:
+def _kill_and_restart(disk: Path, name: str, system: str) -> str:
     """Return one cell of the table."""
-    case = CASES[part]
+    case = CASES[name]
     if case.forbids_repeat and system in PEERS:
         return ""
-    directory = disk / f"{part}-{system}"
+    directory = disk / f"{name}-{system}"
     directory.mkdir()
-    arguments = [system, part, str(directory)]
+    arguments = [system, name, str(directory)]
 
     _run_service([*arguments, "start"], expected_status=-signal.SIGKILL)
     if case.key_expires:
@@ -66,10 +67,10 @@ def run(options: Options) -> None:
 
     rows = []
     with ThreadPoolExecutor(len(systems)) as pool:  # Nothing is timed, so the systems can share the machine.
-        for part, case in CASES.items():
-            if options.selects(part):
+        for name, case in CASES.items():
+            if options.selects(name):
                 progress(case.title)
-                cells = pool.map(partial(_kill_and_restart, options.disk, part), systems)
+                cells = pool.map(partial(_kill_and_restart, options.disk, name), systems)
                 rows.append([case.title, *cells])
     print_table(CAPTION, ["Case", *systems.values()], rows)
     print(NOTES)

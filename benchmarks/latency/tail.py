@@ -1,4 +1,4 @@
-"""How long live events wait if a few effects are slow, against `eventsourcing` and a plain thread pool."""
+"""Tail latency when a few effects are slow, against `eventsourcing` and a plain thread pool."""
 
 import random
 import tempfile
@@ -16,13 +16,13 @@ import journal
 from benchmarks.support import measure
 from benchmarks.support.measure import percentile, two_digits
 from benchmarks.support.stores import intents
-from benchmarks.support.traffic import EFFECT_SECONDS, EVENTS_PER_SECOND, WORKERS, Append, Event, Send
+from benchmarks.support.traffic import EFFECT_SECONDS, EVENTS_PER_SECOND, WORKERS, Append, Event, Send, at_fixed_rate
 from benchmarks.support.workloads import TIMEOUT_SECONDS
 
 System = Callable[[Path, Send, int], AbstractContextManager[Append]]
 """Starts the given number of workers in a directory, and yields a function that appends an event for them to send."""
 Results = dict[str, dict[str, list[float]]]
-"""The delays in milliseconds, by the share of failures and then by the system."""
+"""The latencies in milliseconds, by the share of failures and then by the system."""
 
 JOURNAL = "journal"
 FOLLOWERS = "eventsourcing"
@@ -37,22 +37,22 @@ ROUND_SECONDS = 10
 QUICK_SCALE = 0.01
 """`--quick` multiplies the durations of a round, a slow effect and the wait for a retry by this."""
 MEDIAN_MS_MAX = 30
-PERCENTILE_RATIO_MAX = 0.1
+P99_RATIO_MAX = 0.1
 
 
 class Provider:
-    """Performs effects, and notes the delay of each event's first attempt."""
+    """Performs effects, and notes the latency of each event's first attempt."""
 
     def __init__(self) -> None:
-        self._delays_ms: dict[int, float] = {}
+        self._latencies_ms: dict[int, float] = {}
         self._performed: list[int] = []
         self._ended = threading.Semaphore(0)
 
     def send(self, event: Event) -> None:
         """Take the event's time. Raise `NotPerformed` in the first attempt of a failing event."""
-        is_first_attempt = event["order"] not in self._delays_ms
+        is_first_attempt = event["order"] not in self._latencies_ms
         if is_first_attempt:
-            self._delays_ms[event["order"]] = 1_000 * (time.perf_counter() - event["due"])
+            self._latencies_ms[event["order"]] = 1_000 * (time.perf_counter() - event["due"])
         time.sleep(event["seconds"])
         if is_first_attempt and event["fails"]:
             raise journal.NotPerformed("the provider is unavailable")
@@ -65,26 +65,26 @@ class Provider:
             if not self._ended.acquire(timeout=TIMEOUT_SECONDS):
                 raise RuntimeError(f"only {len(self._performed)} of {count} effects succeeded")
 
-    def delays_ms(self) -> list[float]:
-        """Return the delays, or raise unless each effect succeeded once."""
-        if sorted(self._performed) != sorted(self._delays_ms):
+    def latencies_ms(self) -> list[float]:
+        """Return the latencies, or raise unless each effect succeeded once."""
+        if sorted(self._performed) != sorted(self._latencies_ms):
             raise RuntimeError("an effect was repeated or lost")
-        return list(self._delays_ms.values())
+        return list(self._latencies_ms.values())
 
 
 def run(options: measure.Options) -> None:
-    """Print the delays of all systems, and the journal's targets."""
+    """Print the latencies of all systems, and the journal's targets."""
     has_peer = measure.installed_version(FOLLOWERS) is not None
     results = _measure(options, ROUNDS, has_peer=has_peer, has_pool=True)
-    _print_delays(options, results)
+    _print_latencies(options, results)
     if "None" in results:
-        print("\nThe thread pool stores nothing.")
+        print("\nThe thread pool doesn't store anything. It shows the lowest latency that this machine allows.")
     _print_targets(results)
 
 
 def print_first_round(options: measure.Options, *, has_peer: bool) -> None:
-    """Print the delays for the default suite, which has no time for a second round or the thread pool."""
-    _print_delays(options, _measure(options, 1, has_peer=has_peer, has_pool=False))
+    """Print the latencies for the default suite, which has no time for a second round or the thread pool."""
+    _print_latencies(options, _measure(options, 1, has_peer=has_peer, has_pool=False))
 
 
 def _measure(options: measure.Options, rounds: int, *, has_peer: bool, has_pool: bool) -> Results:
@@ -104,38 +104,43 @@ def _measure(options: measure.Options, rounds: int, *, has_peer: bool, has_pool:
     return results
 
 
-def _print_delays(options: measure.Options, results: Results) -> None:
+def _print_latencies(options: measure.Options, results: Results) -> None:
     if not results:
         return
-    count = max(len(delays[JOURNAL]) for delays in results.values())
+    count = max(len(latencies[JOURNAL]) for latencies in results.values())
     rows = []
-    for failures, delays in results.items():
-        for name, delays_ms in delays.items():
-            figures = [median(delays_ms), percentile(delays_ms, 90), percentile(delays_ms, 99), max(delays_ms)]
+    for failures, latencies in results.items():
+        for name, latencies_ms in latencies.items():
+            figures = [
+                median(latencies_ms),
+                percentile(latencies_ms, 90),
+                percentile(latencies_ms, 99),
+                max(latencies_ms),
+            ]
             rows.append([name, failures, *map(two_digits, figures)])
     measure.print_aligned(
         f"A few slow effects: {EVENTS_PER_SECOND} events per second for {WORKERS} workers or followers."
         f" Effects take 20 ms, but {SLOW_SHARE:.0%} take {SLOW_SECONDS} s."
-        "\nMilliseconds from the time at which an append is due until its effect starts,"
+        "\nLatency in ms from a scheduled append to the start of its effect,"
         f" over {count:,} events. Lower is better."
-        "\nThe journal uses LMDB with INFO lines, and eventsourcing uses SQLite. Both save intents and outcomes."
+        "\nThe journal uses LMDB with INFO logging, and eventsourcing uses SQLite. Both save intents and outcomes."
         f" {measure.flush_time(options.disk)}"
-        "\nOur own code divides the streams among the followers. Each failure is placed within a slow effect.",
-        ["System", "Failures", "Median", "90th percentile", "99th percentile", "Maximum"],
+        "\nOur own code divides the streams among the followers. Each failure happens during a slow effect.",
+        ["System", "Failures", "Median", "p90", "p99", "Maximum"],
         rows,
     )
 
 
 def _print_targets(results: Results) -> None:
     rows = []
-    for failures, delays_ms in results.items():
-        median_ms = median(delays_ms[JOURNAL])
+    for failures, latencies_ms in results.items():
+        median_ms = median(latencies_ms[JOURNAL])
         target = measure.verdict(f"Under {MEDIAN_MS_MAX}", is_met=median_ms < MEDIAN_MS_MAX)
-        rows.append(["Median delay, ms", failures, two_digits(median_ms), target])
-        if FOLLOWERS in delays_ms:
-            ratio = percentile(delays_ms[JOURNAL], 99) / percentile(delays_ms[FOLLOWERS], 99)
-            target = measure.verdict(f"Under {PERCENTILE_RATIO_MAX}", is_met=ratio < PERCENTILE_RATIO_MAX)
-            rows.append([f"99th percentile, as a share of {FOLLOWERS}'s", failures, two_digits(ratio), target])
+        rows.append(["Median latency, ms", failures, two_digits(median_ms), target])
+        if FOLLOWERS in latencies_ms:
+            ratio = percentile(latencies_ms[JOURNAL], 99) / percentile(latencies_ms[FOLLOWERS], 99)
+            target = measure.verdict(f"Under {P99_RATIO_MAX}", is_met=ratio < P99_RATIO_MAX)
+            rows.append([f"p99, as a share of {FOLLOWERS}'s", failures, two_digits(ratio), target])
     measure.print_aligned("The journal's targets.", ["Measure", "Failures", "Result", "Target"], rows)
 
 
@@ -158,18 +163,18 @@ def _schedule(seed: int, count: int, slow_seconds: float, *, has_failures: bool)
 def _take_turns(
     options: measure.Options, systems: Mapping[str, System], schedules: Sequence[Sequence[Event]]
 ) -> dict[str, list[float]]:
-    """Run a round for each schedule, and return each system's delays in all of them."""
+    """Run a round for each schedule, and return each system's latencies in all of them."""
 
     def run_round(name: str, remaining: Iterator[Sequence[Event]]) -> list[float]:
         measure.progress(f"A few slow effects: {name}")
-        return _delays_ms(options, systems[name], next(remaining))
+        return _latencies_ms(options, systems[name], next(remaining))
 
     cases = {name: partial(run_round, name, iter(schedules)) for name in systems}
     results = measure.in_rounds(cases, len(schedules))
     return {name: list(chain.from_iterable(rounds)) for name, rounds in results.items()}
 
 
-def _delays_ms(options: measure.Options, system: System, events: Sequence[Event]) -> list[float]:
+def _latencies_ms(options: measure.Options, system: System, events: Sequence[Event]) -> list[float]:
     """Append each event when it is due, whether or not the earlier appends have returned."""
     provider = Provider()
     workers = 2 if options.quick else WORKERS
@@ -179,15 +184,12 @@ def _delays_ms(options: measure.Options, system: System, events: Sequence[Event]
         ThreadPoolExecutor(WORKERS) as callers,
     ):
         calls = []
-        started = time.perf_counter()
-        for number, event in enumerate(events):
-            due = started + number / EVENTS_PER_SECOND
-            time.sleep(max(0, due - time.perf_counter()))
-            calls.append(callers.submit(append, event | {"due": due}))
+        for number, due in at_fixed_rate(len(events)):
+            calls.append(callers.submit(append, events[number] | {"due": due}))
         for call in calls:
             call.result()
         provider.wait(len(events))
-    return provider.delays_ms()
+    return provider.latencies_ms()
 
 
 def _systems(retry_seconds: float, *, has_peer: bool) -> dict[str, System]:

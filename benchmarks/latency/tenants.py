@@ -1,4 +1,4 @@
-"""How long the events of healthy tenants wait while the endpoints of a few others refuse or hang."""
+"""How long the events of healthy tenants wait while the endpoints of a few others fail or hang."""
 
 import random
 import tempfile
@@ -17,10 +17,10 @@ import journal
 from benchmarks.latency.tail import FOLLOWERS, JOURNAL, MEDIAN_MS_MAX
 from benchmarks.support import measure
 from benchmarks.support.measure import percentile, two_digits
-from benchmarks.support.traffic import EFFECT_SECONDS, EVENTS_PER_SECOND, WORKERS, Append, Event, Send
+from benchmarks.support.traffic import EFFECT_SECONDS, EVENTS_PER_SECOND, WORKERS, Append, Event, Send, at_fixed_rate
 from benchmarks.support.workloads import TIMEOUT_SECONDS
 
-PERCENTILE_MS_MAX = 150
+P99_MS_MAX = 150
 EXTRA_THREADS_MAX = 10
 """Beyond `concurrency`."""
 DEFAULT_SUITE_SECONDS = 10
@@ -28,7 +28,7 @@ _CALLERS = "caller"
 
 
 class Load(NamedTuple):
-    """Of the tenants, the first `failing` refuse at once, and as many again hang."""
+    """Of the tenants, the first `failing` fail at once, and as many again hang."""
 
     seconds: float = 30
     tenants: int = 1_000
@@ -51,7 +51,7 @@ class System(NamedTuple):
 class Result(NamedTuple):
     """`threads` is the highest number, without those of the benchmark."""
 
-    delays_ms: list[float]
+    latencies_ms: list[float]
     threads: int
     start_seconds: float
     cpu_ms_per_event: float
@@ -61,17 +61,17 @@ class Endpoints:
     """The endpoints of all tenants. An event's `order` is its tenant."""
 
     def __init__(self, load: Load) -> None:
-        self.delays_ms: list[float] = []
+        self.latencies_ms: list[float] = []
         self.is_repaired = threading.Event()
         self._load = load
         self._received: defaultdict[int, list[int]] = defaultdict(list)
         self._ended = threading.Semaphore(0)
 
     def send(self, event: Event) -> None:
-        """Deliver an event, or raise if its tenant fails. Note the delay of a healthy one."""
+        """Deliver an event, or raise if its tenant fails. Note the latency of a healthy one."""
         tenant, load = event["order"], self._load
         if tenant >= 2 * load.failing:
-            self.delays_ms.append(1_000 * (time.perf_counter() - event["due"]))
+            self.latencies_ms.append(1_000 * (time.perf_counter() - event["due"]))
         elif tenant < load.failing and not self.is_repaired.is_set():
             raise journal.NotPerformed("the endpoint refuses connections")
         elif not self.is_repaired.wait(load.hang_seconds):
@@ -92,7 +92,7 @@ class Endpoints:
 
 
 def run(options: measure.Options) -> None:
-    """Print the delays of all systems, and the journal's targets."""
+    """Print the latencies of all systems, and the journal's targets."""
     print_tables(options, has_peer=measure.installed_version(FOLLOWERS) is not None, seconds=Load().seconds)
 
 
@@ -118,31 +118,31 @@ def print_tables(options: measure.Options, *, has_peer: bool, seconds: float = D
 
 def _print_results(options: measure.Options, load: Load, results: dict[str, Result]) -> None:
     rows = []
-    for name, (delays_ms, threads, start_seconds, cpu_ms) in results.items():
-        delays = map(two_digits, [median(delays_ms), percentile(delays_ms, 99), max(delays_ms)])
-        rows.append([name, *delays, f"{threads:,}", two_digits(cpu_ms), f"{start_seconds:.1f}"])
+    for name, (latencies_ms, threads, start_seconds, cpu_ms) in results.items():
+        latencies = map(two_digits, [median(latencies_ms), percentile(latencies_ms, 99), max(latencies_ms)])
+        rows.append([name, *latencies, f"{threads:,}", two_digits(cpu_ms), f"{start_seconds:.1f}"])
     measure.print_aligned(
         f"A few failing tenants: {EVENTS_PER_SECOND} events per second for {load.tenants:,} tenants and"
-        f" {load.workers} workers or followers. Effects take 20 ms, but {load.failing} tenants refuse at once,"
+        f" {load.workers} workers or followers. Effects take 20 ms, but {load.failing} tenants fail at once,"
         f" and {load.failing} hang for {load.hang_seconds} s."
-        "\nMilliseconds from the time at which a healthy tenant's append is due until its effect starts,"
-        f" over {len(results[JOURNAL].delays_ms):,} events. Lower is better."
-        f"\nAll tenants recover after {load.seconds} s, which limits the delays. A system without retries loses the"
+        "\nLatency in ms for the healthy tenants, from a scheduled append to the start of its effect,"
+        f" over {len(results[JOURNAL].latencies_ms):,} events. Lower is better."
+        f"\nAll tenants recover after {load.seconds} s, which caps the latency. A system without retries loses the"
         " failed events, and the thread pool stores nothing."
-        "\nThe journal uses LMDB with INFO lines, and eventsourcing uses SQLite. Both save intents and outcomes."
+        "\nThe journal uses LMDB with INFO logging, and eventsourcing uses SQLite. Both save intents and outcomes."
         f" {measure.flush_time(options.disk)}",
-        ["System", "Median", "99th percentile", "Maximum", "Threads", "CPU ms per event", "Start, s"],
+        ["System", "Median", "p99", "Maximum", "Threads", "CPU ms per event", "Startup, s"],
         rows,
     )
 
 
 def _print_targets(load: Load, result: Result) -> None:
     rows = []
-    for label, delay_ms, limit_ms in [
-        ("Median delay, ms", median(result.delays_ms), MEDIAN_MS_MAX),
-        ("99th percentile, ms", percentile(result.delays_ms, 99), PERCENTILE_MS_MAX),
+    for label, latency_ms, limit_ms in [
+        ("Median latency, ms", median(result.latencies_ms), MEDIAN_MS_MAX),
+        ("p99 latency, ms", percentile(result.latencies_ms, 99), P99_MS_MAX),
     ]:
-        rows.append([label, two_digits(delay_ms), measure.verdict(f"Under {limit_ms}", is_met=delay_ms < limit_ms)])
+        rows.append([label, two_digits(latency_ms), measure.verdict(f"Under {limit_ms}", is_met=latency_ms < limit_ms)])
     threads_max = load.workers + EXTRA_THREADS_MAX
     target = measure.verdict(f"At most {threads_max}", is_met=result.threads <= threads_max)
     rows.append(["Threads", str(result.threads), target])
@@ -172,10 +172,8 @@ def _measure(system: System, load: Load, directory: Path) -> Result:
         cpu_before = time.process_time()
         calls = []
         try:
-            for number, tenant in enumerate(tenants):
-                due = started + number / EVENTS_PER_SECOND
-                time.sleep(max(0, due - time.perf_counter()))
-                calls.append(callers.submit(append, {"order": tenant, "number": number, "due": due}))
+            for number, due in at_fixed_rate(len(tenants)):
+                calls.append(callers.submit(append, {"order": tenants[number], "number": number, "due": due}))
                 own_threads = set(threading.enumerate()) - other_threads
                 threads = max(threads, sum(not thread.name.startswith(_CALLERS) for thread in own_threads))
         finally:
@@ -185,7 +183,7 @@ def _measure(system: System, load: Load, directory: Path) -> Result:
         if system.retries:
             endpoints.check_all_arrive(tenants)
         cpu_ms = 1_000 * (time.process_time() - cpu_before)
-    return Result(endpoints.delays_ms, threads, started - before_start, cpu_ms / len(tenants))
+    return Result(endpoints.latencies_ms, threads, started - before_start, cpu_ms / len(tenants))
 
 
 def _intents(send: Send, event: journal.Committed) -> list[journal.Intent]:

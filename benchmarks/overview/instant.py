@@ -32,9 +32,9 @@ ONE_DECIMAL_BELOW = 100
 
 
 class Workload(NamedTuple):
-    """A row of the tables. `part` is its name for `--only`, and `prepare` takes a system and an empty directory."""
+    """A row of the tables. `case` is its name for `--only`, and `prepare` takes a system and an empty directory."""
 
-    part: str
+    case: str
     label: str
     prepare: Callable[[str, Path], AbstractContextManager[Round]]
     systems: Sequence[str] = (JOURNAL, LOGGING, PEER, EQUAL_PEER, SHARING_PEER)
@@ -47,7 +47,7 @@ def print_tables(
     """Measure the workloads that match `--only`. `workloads_for` takes the number of events in a backlog."""
     flush_seconds = measure.flush_seconds(options.disk)
     backlog = BACKLOG_EVENTS_MIN if options.quick else _backlog_events(flush_seconds)
-    selected = [workload for workload in workloads_for(backlog) if options.selects(workload.part)]
+    selected = [workload for workload in workloads_for(backlog) if options.selects(workload.case)]
     if not selected:
         return
 
@@ -58,7 +58,7 @@ def print_tables(
 
     print(f"\nThe stores are in {options.disk.parent}, where one flush took {flush_seconds * 1000:.2f} ms.")
     print(f"Effects take no time in these workloads, and a backlog has {backlog} events.")
-    print("Each row has only a few short rounds, so rely on the ratios.")
+    print("Each row has only a few short rounds. The ratios are more reliable than the absolute numbers.")
     _print_rates(results, peer_version)
     _print_equal_work(results)
     _print_logging(results)
@@ -112,7 +112,7 @@ def _rounds_for(seconds: float, cases: Mapping[str, Round]) -> Rates:
 
 def _print_rates(results: Mapping[str, Rates], peer_version: str | None) -> None:
     header = ["Workload", "Rounds", JOURNAL]
-    caption = "Median events per second, without INFO lines. Higher is better."
+    caption = "Median throughput in events per second, without INFO logging. Higher is better."
     if peer_version:
         header += [PEER, measure.RATIO_COLUMN]
         caption += (
@@ -136,7 +136,7 @@ def _print_equal_work(results: Mapping[str, Rates]) -> None:
         f"Equal work: {PEER} also saves an intent before each effect, and the outcome after it."
         "\nThat takes two commits for each event, as in `consume`."
         " In a backlog, it can instead share one between an outcome and the next intent."
-        "\nMedian events per second. In the last ratio, only the journal writes INFO lines."
+        "\nMedian throughput in events per second. In the last ratio, only the journal logs at INFO level."
     )
     rows = []
     for label, rates in results.items():
@@ -151,8 +151,8 @@ def _print_equal_work(results: Mapping[str, Rates]) -> None:
 
 def _print_logging(results: Mapping[str, Rates]) -> None:
     caption = (
-        "The cost of logging: a restore needs the journal's INFO lines, which go to a file here."
-        "\nMedian microseconds per event. A ratio of 1.2 means that the lines add 20% to the time."
+        "The cost of logging: a restore needs the journal's INFO log, which goes to a file here."
+        "\nMedian microseconds per event. A ratio of 1.2 means that logging adds 20% to the time."
     )
     rows = []
     for label, rates in results.items():

@@ -28,7 +28,7 @@ MIRROR_ROUND_SECONDS = 0.2
 
 
 def run(options: measure.Options) -> None:
-    """Measure the parts that match `--only`, and print the tables."""
+    """Measure the cases that match `--only`, and print the tables."""
     peer_version = measure.installed_version(PEER)
     has_peer = peer_version is not None
     if options.selects("tenants"):

@@ -1,4 +1,4 @@
-"""Effects that take as long as a provider's, in the order of each stream. The `local` suite runs these parts."""
+"""Effects that take as long as a provider's, in the order of each stream. The default suite runs these cases."""
 
 import tempfile
 import time
@@ -9,14 +9,14 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from statistics import median, quantiles
+from statistics import median
 
 import journal
 from benchmarks.overview.instant import EQUAL_PEER, JOURNAL, PEER, PEER_COMMITS, SHARING_PEER
 from benchmarks.support import measure
 from benchmarks.support.measure import two_digits
 from benchmarks.support.stores import intents
-from benchmarks.support.traffic import EFFECT_SECONDS, WORKERS, Event, Send
+from benchmarks.support.traffic import EFFECT_SECONDS, WORKERS, Event, Send, at_fixed_rate
 from benchmarks.support.workloads import TIMEOUT_SECONDS
 
 Backlog = Callable[[Path, Sequence[Event], Send, int], AbstractContextManager[Callable[[], object]]]
@@ -65,7 +65,7 @@ def print_ordered(options: measure.Options, *, has_peer: bool) -> None:
     caption = (
         "An ordered backlog: each stream has a charge and a refund, which take 20 ms each."
         f"\nMedian events per second in {rounds} rounds of {ORDERS_PER_WORKER * len(STEPS)} events for each thread."
-        " Only the journal writes INFO lines."
+        " Only the journal logs at INFO level."
     )
     if has_peer:
         _print_comparison(caption, rates, many)
@@ -93,7 +93,7 @@ def _print_comparison(caption: str, rates: dict[tuple[str, int], list[float]], m
             rows.append([f"`concurrency={workers}`", labels[followers], commits, *cells])
     measure.print_aligned(
         f"{caption}"
-        "\nThe runners of eventsourcing give a `Follower` one event at a time. Dividing the streams is our own code."
+        "\nThe runners of eventsourcing give a `Follower` one event at a time. Our own code shards the streams."
         "\nA follower makes two commits for each event, or shares one between an outcome and the next intent."
         " A ratio below 1 means the journal is slower.",
         ["`recover` on LMDB", "eventsourcing on SQLite", "Peer's commits", JOURNAL, PEER, measure.RATIO_COLUMN],
@@ -102,21 +102,20 @@ def _print_comparison(caption: str, rates: dict[tuple[str, int], list[float]], m
 
 
 def print_sustained(options: measure.Options) -> None:
-    """Measure the rate of one long `recover`, and the delays of a consumer that keeps up."""
+    """Measure the rate of one long `recover`, and the latencies of a consumer that keeps up."""
     seconds = QUICK_SECONDS if options.quick else SECONDS
     with measure.info_lines(options.disk / "sustained.log"):
         rate = _recover_rate(options.disk / "backlog", seconds)
-        delays_ms = _delays_ms(options.disk / "offered", seconds)
-    percentiles = quantiles(delays_ms, n=100, method="inclusive")
+        latencies_ms = _latencies_ms(options.disk / "offered", seconds)
     offered = f"A consumer at {OFFERED_PER_SECOND} events per second"
     measure.print_aligned(
-        f"Sustained for {seconds} seconds each, on LMDB with INFO lines, effects of 20 ms and `concurrency={WORKERS}`."
-        "\nA delay lasts from the time at which an append is due until its effect starts.",
+        f"Sustained for {seconds} s each, on LMDB with INFO logging, effects of 20 ms and `concurrency={WORKERS}`."
+        "\nLatency is measured from a scheduled append to the start of its effect.",
         ["Load", "Measure", "Result"],
         [
             ["`recover` with an ordered backlog", "Effects per second", two_digits(rate)],
-            [offered, "Median delay, ms", two_digits(median(delays_ms))],
-            [offered, "99th percentile, ms", two_digits(percentiles[-1])],
+            [offered, "Median latency, ms", two_digits(median(latencies_ms))],
+            [offered, "p99 latency, ms", two_digits(measure.percentile(latencies_ms, 99))],
         ],
     )
 
@@ -166,12 +165,12 @@ def _recover_rate(directory: Path, seconds: float) -> float:
     return settled.ran / elapsed
 
 
-def _delays_ms(directory: Path, seconds: float) -> list[float]:
+def _latencies_ms(directory: Path, seconds: float) -> list[float]:
     """Append each event to a new stream when it is due, whether or not the earlier appends have returned."""
-    delays: SimpleQueue[float] = SimpleQueue()
+    latencies: SimpleQueue[float] = SimpleQueue()
 
     def send(due: float) -> None:
-        delays.put(time.perf_counter() - due)
+        latencies.put(time.perf_counter() - due)
         time.sleep(EFFECT_SECONDS)
 
     with (
@@ -180,11 +179,8 @@ def _delays_ms(directory: Path, seconds: float) -> list[float]:
         ThreadPoolExecutor(WORKERS) as callers,
     ):
         appends = []
-        started = time.perf_counter()
-        for number in range(round(seconds * OFFERED_PER_SECOND)):
-            due = started + number / OFFERED_PER_SECOND
-            time.sleep(max(0, due - time.perf_counter()))
+        for number, due in at_fixed_rate(round(seconds * OFFERED_PER_SECOND), OFFERED_PER_SECOND):
             appends.append(callers.submit(j.append, f"order-{number}", due, op_id="charge"))
         for append in appends:
             append.result()
-        return [1_000 * delays.get(timeout=TIMEOUT_SECONDS) for _ in appends]
+        return [1_000 * latencies.get(timeout=TIMEOUT_SECONDS) for _ in appends]

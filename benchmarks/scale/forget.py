@@ -1,7 +1,7 @@
 """A webhook sender that calls `forget_events` daily: the space that it uses, and the cost of deleting an event."""
 
-import itertools
 import logging
+import tempfile
 import tracemalloc
 from collections.abc import Callable, Sequence
 from datetime import timedelta
@@ -12,10 +12,10 @@ from typing import Any
 import psutil
 
 import journal
-from benchmarks.support import measure, servers
+from benchmarks.support import measure
+from benchmarks.support.backends import Backend, on_each_backend
 from journal import Committed, Intent
 from journal.testing import ManualClock
-from tests.support.postgres import with_schema
 
 PERIOD = timedelta(days=2)
 LAYOUTS: dict[str, Callable[[int], str]] = {
@@ -26,11 +26,11 @@ NewLocation = Callable[[], Path | str]
 
 
 class GoneError(Exception):
-    """The endpoint refuses a delivery."""
+    """The endpoint rejects a delivery."""
 
 
 class Sender:
-    """Appends each delivery in its own commit, and sends it with `recover`. One in 50 is refused."""
+    """Appends each delivery in its own commit, and sends it with `recover`. One in 50 fails permanently."""
 
     def __init__(self, location: Path | str, layout: str, bodies: Sequence[Any]) -> None:
         self.clock = ManualClock()
@@ -125,24 +125,25 @@ def _memory(new_location: NewLocation, layout: str, options: measure.Options) ->
     return cells
 
 
-_PARTS = {
-    "space": (_space, "MB in use, with 81 webhooks a day and a period of two days", ["Day 20", "Day 100", "Ratio"]),
-    "cpu": (_cpu, "ms of the machine's CPU time per webhook", ["Append and handle", "Delete", measure.RATIO_COLUMN]),
-    "memory": (_memory, "MB that one call allocates at its peak", ["Few events", "Many events"]),
+_CASES = {
+    "space": (_space, "MB in use, with 81 webhooks a day and two days' retention", ["Day 20", "Day 100", "Ratio"]),
+    "cpu": (_cpu, "Total CPU time in ms per webhook", ["Append and handle", "Delete", measure.RATIO_COLUMN]),
+    "memory": (_memory, "Peak MB allocated by one `forget_events` call", ["Few events", "Many events"]),
 }
 
 
-def _print_store(store: str, new_location: NewLocation, options: measure.Options) -> None:
-    for name, (part, caption, header) in _PARTS.items():
-        if options.selects(name):
-            rows = [[layout, *part(new_location, layout, options)] for layout in LAYOUTS]
-            measure.print_table(f"{store}: {caption}. Logging is off.", ["Streams", *header], rows)
+def _print_tables(options: measure.Options, backend: Backend) -> None:
+    def new_location() -> Path | str:
+        return backend.new_location() if backend.url else Path(tempfile.mkdtemp(dir=options.memory))
+
+    if not backend.url:
+        print("These journals are on tmpfs, because no table measures the time spent waiting for the disk.")
+    for case, (measure_row, caption, header) in _CASES.items():
+        if backend.selects(case):
+            rows = [[layout, *measure_row(new_location, layout, options)] for layout in LAYOUTS]
+            measure.print_table(f"{caption}. Logging is off.", ["Streams", *header], rows)
 
 
 def run(options: measure.Options) -> None:
-    """Print the figures of each store."""
-    numbers = itertools.count()
-    _print_store("LMDB", lambda: options.memory / str(next(numbers)), options)
-    if servers.has_postgres():
-        with servers.primary(options.disk) as cluster:
-            _print_store("PostgreSQL", lambda: with_schema(cluster.url, f"sender_{next(numbers)}"), options)
+    """Measure the selected cases on each backend."""
+    on_each_backend(options, _CASES, _print_tables)

@@ -7,7 +7,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, wait
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -16,6 +16,7 @@ import psutil
 
 import journal
 from benchmarks.support import measure
+from benchmarks.support.backends import Backend, on_each_backend, vacuum
 from benchmarks.support.stores import COUNT, JournalStore
 from benchmarks.support.totals import Totals
 from benchmarks.support.workloads import SMALL_EVENTS, STREAM_EVENTS, check
@@ -31,12 +32,16 @@ WHERE relkind = 'r' AND relnamespace = current_schema::regnamespace
 """
 
 
-def print_table(options: measure.Options, new_location: Callable[[ExitStack], str]) -> None:
-    """Measure each size once, in one kind of store."""
+def run(options: measure.Options) -> None:
+    """Measure each size once on each backend."""
+    on_each_backend(options, ["million"], _print_table)
+
+
+def _print_table(options: measure.Options, backend: Backend) -> None:
     columns = {}
     for count in [10_000] if options.quick else [10_000, 1_000_000]:
         with ExitStack() as stack:
-            columns[f"{count:,} events"] = _measure(new_location(stack), count, options.disk)
+            columns[f"{count:,} events"] = _measure(backend.new_location(stack), count, options.disk)
     labels = next(iter(columns.values()))
     measure.print_table(
         f"A journal with streams of {STREAM_EVENTS} events and a warm page cache. In parentheses is the highest "
@@ -74,12 +79,7 @@ def _in_new_process(step: Callable[[], float]) -> str:
 
 
 def _private_bytes(process: psutil.Process) -> int:
-    total = 0
-    for each in (process, *process.children()):
-        with suppress(psutil.NoSuchProcess):
-            memory = each.memory_info()
-            total += memory.rss - getattr(memory, "shared", 0)
-    return total
+    return sum(measure.private_bytes(each.pid) for each in (process, *process.children()))
 
 
 def _size_bytes(location: str) -> int:
@@ -95,8 +95,7 @@ def _fill_seconds(location: str, count: int) -> float:
             streams = [f"stream-{number}" for number in range(first, first + BATCH_STREAMS)]
             store.create_streams(streams, SMALL_EVENTS[:STREAM_EVENTS])
     seconds = time.perf_counter() - started
-    if location.startswith("postgresql:"):
-        sql(location, "VACUUM ANALYZE")  # Otherwise autovacuum may run during the other steps.
+    vacuum(location)
     return seconds
 
 

@@ -1,4 +1,4 @@
-"""The CPU time of paying refused payouts with one command, beside a running consumer."""
+"""The CPU time of retrying permanently failed payouts with one command, beside a running consumer."""
 
 from __future__ import annotations
 
@@ -6,11 +6,8 @@ import contextlib
 import logging
 import multiprocessing
 import shlex
-import sys
-import tempfile
 import threading
 import time
-import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
@@ -19,6 +16,8 @@ from typing import Final
 from typer.testing import CliRunner
 
 import journal
+from benchmarks.support import measure
+from benchmarks.support.backends import Backend, on_each_backend
 from journal.cli.app import app
 
 _RATIO_MAX: Final = 15
@@ -30,8 +29,8 @@ class _NoFundsError(Exception):
 
 
 @contextlib.contextmanager
-def refused_payouts(location: str, count: int) -> Iterator[Callable[[], float]]:
-    """Let a bank refuse payouts, and yield a function that pays them and returns its CPU time in seconds.
+def failed_payouts(location: str, count: int) -> Iterator[Callable[[], float]]:
+    """Let a bank decline payouts, and yield a function that pays them and returns its CPU time in seconds.
 
     Afterwards, check that each was paid once, in order.
     """
@@ -80,21 +79,25 @@ def _last_command(output: str) -> str:
     return [line for line in output.splitlines() if line.lstrip().startswith("journal ")][-1]
 
 
-def _cpu_seconds(url: str | None, count: int) -> float:
-    with tempfile.TemporaryDirectory() as directory:
-        location = directory if url is None else f"{url}?schema=repair_{uuid.uuid4().hex}"
-        with refused_payouts(location, count) as repair:
-            return repair()
+def run(options: measure.Options) -> None:
+    """Compare a small repair with one that is ten times as large, once on each backend."""
+    logging.disable()  # Every failed payout would be logged.
+    try:
+        on_each_backend(options, ["repair"], _print_table)
+    finally:
+        logging.disable(logging.NOTSET)
 
 
-def main(url: str | None = None) -> int:
-    """Print the times and their ratio, and return the exit status."""
-    logging.getLogger().addHandler(logging.NullHandler())
-    few = _cpu_seconds(url, 100)
-    many = _cpu_seconds(url, 1000)
-    print(f"100 payouts: {few:.2f} s, 1,000 payouts: {many:.2f} s, ratio: {many / few:.1f} (at most {_RATIO_MAX})")
-    return int(many / few > _RATIO_MAX)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+def _print_table(options: measure.Options, backend: Backend) -> None:
+    few, many = (10, 100) if options.quick else (100, 1_000)
+    seconds = {}
+    for count in (few, many):
+        with failed_payouts(backend.new_location(), count) as repair:
+            seconds[count] = repair()
+    ratio = seconds[many] / seconds[few]
+    target = measure.verdict(f"At most {_RATIO_MAX}", is_met=ratio <= _RATIO_MAX)
+    measure.print_aligned(
+        "CPU seconds that the command and the consumer need to retry permanent failures. Logging is off.",
+        [f"{few:,} payouts", f"{many:,} payouts", "Ratio", "Target"],
+        [[f"{seconds[few]:.2f}", f"{seconds[many]:.2f}", f"{ratio:.1f}", target]],
+    )

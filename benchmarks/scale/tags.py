@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
-from statistics import mean, median
+from statistics import median
 from typing import Any
 
 import msgspec
 
 import journal
 from benchmarks.support import measure
-from tests.support.postgres import sql
+from benchmarks.support.backends import Backend, on_each_backend, vacuum
 
 EVENTS = 200_000
 QUICK_EVENTS = 2_000
@@ -25,7 +25,6 @@ SAMPLE_CALLS = 20
 SAMPLES_PER_ROUND = 10
 TAGGED = "journal, by tag"
 
-NewLocation = Callable[[ExitStack], str]
 Row = tuple[str, str]
 """The student and the course of an event."""
 Read = Callable[[str], list[Any]]
@@ -42,27 +41,38 @@ class Subscribed(msgspec.Struct, tag=True):
 BY_COURSE = journal.Tag("course", Subscribed, lambda event: event.course)
 
 
-def print_reads(options: measure.Options, new_location: NewLocation, *, peer_url: str) -> None:
-    """Compare a read by tag with a read of a stream and, unless `peer_url` is empty, with `eventsourcing`."""
+def run(options: measure.Options) -> None:
+    """Measure the selected cases on each backend."""
+    on_each_backend(options, ["read", "append"], _print_tables)
+
+
+def _print_tables(options: measure.Options, backend: Backend) -> None:
+    if backend.selects("read"):
+        _print_reads(options, backend)
+    if backend.selects("append"):
+        _print_appends(options, backend)
+
+
+def _print_reads(options: measure.Options, backend: Backend) -> None:
+    """Compare a read by tag with a read of a stream and, on PostgreSQL, with `eventsourcing`."""
     count = QUICK_EVENTS if options.quick else EVENTS
     with ExitStack() as stack:
-        location = new_location(stack)
+        location = backend.new_location(stack)
         opened = stack.enter_context(journal.open(location, events=Subscribed, tags=[BY_COURSE]))
         _fill(opened, count)
         reads: dict[str, tuple[Read, str]] = {
             TAGGED: (partial(_read_course, opened), "course"),
             "journal, one stream": (partial(_read_student, opened), "student"),
         }
-        if peer_url:
+        if backend.url and measure.installed_version("eventsourcing"):
             from benchmarks.support.peer_tags import TaggedStore
 
-            peer = stack.enter_context(closing(TaggedStore(peer_url)))
+            peer = stack.enter_context(closing(TaggedStore(backend.url)))
             for batch in _batches(count):
                 peer.append(batch)
             reads["eventsourcing, by tag"] = (peer.read, "course")
             reads["eventsourcing, by tag with a limit"] = (peer.read_with_limit, "course")
-        if location.startswith("postgresql:"):
-            sql(location, "VACUUM ANALYZE")  # Otherwise autovacuum may run during the measurement.
+        vacuum(location)
         cases = {name: partial(_read_ms, read, field, count) for name, (read, field) in reads.items()}
         times = _in_samples(options, cases)
 
@@ -73,17 +83,17 @@ def print_reads(options: measure.Options, new_location: NewLocation, *, peer_url
         rows.append([name, f"{median(theirs):.3f}", measure.spread(ratios, ".2f")])
     measure.print_table(
         f"Milliseconds to read {FOUND_EVENTS} events among {count:,}. Lower is better. "
-        "A ratio is the time of the first row divided by that of its own.",
+        "Each ratio divides the first row's time by this row's time.",
         ["Read", "Milliseconds", measure.RATIO_COLUMN],
         rows,
     )
 
 
-def print_appends(options: measure.Options, new_location: NewLocation) -> None:
+def _print_appends(options: measure.Options, backend: Backend) -> None:
     """Compare the CPU time of an append in two new journals, of which one has a tag."""
     with ExitStack() as stack:
-        plain = stack.enter_context(journal.open(new_location(stack), events=Subscribed))
-        tagged = stack.enter_context(journal.open(new_location(stack), events=Subscribed, tags=[BY_COURSE]))
+        plain = stack.enter_context(journal.open(backend.new_location(stack), events=Subscribed))
+        tagged = stack.enter_context(journal.open(backend.new_location(stack), events=Subscribed, tags=[BY_COURSE]))
         _complete_tag(tagged)
         cases = {
             "plain": partial(_append_us, plain, itertools.count()),
@@ -103,11 +113,9 @@ def print_appends(options: measure.Options, new_location: NewLocation) -> None:
 
 
 def _in_samples(options: measure.Options, cases: Mapping[str, Callable[[], float]]) -> dict[str, list[float]]:
-    """Return each case's mean in each round. The cases take turns, so that all meet the same speed of the machine."""
     samples = 1 if options.quick else SAMPLES_PER_ROUND
     measure.in_rounds(cases, samples)  # Warm up.
-    rounds = [measure.in_rounds(cases, samples) for _ in range(options.rounds)]
-    return {name: [mean(times[name]) for times in rounds] for name in cases}
+    return measure.in_samples(cases, rounds=options.rounds, samples=samples)
 
 
 def _batches(count: int) -> Iterator[Sequence[Row]]:

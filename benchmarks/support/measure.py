@@ -1,6 +1,7 @@
 """Timing and reporting, shared by all suites."""
 
 import logging
+import mmap
 import os
 import random
 import re
@@ -13,7 +14,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import mean, median, quantiles
 from typing import Any, TypeVar
 
 K = TypeVar("K")
@@ -31,7 +32,7 @@ _REQUIREMENTS = {
 
 @dataclass(frozen=True)
 class Options:
-    """The command-line options. `disk` and `memory` are empty directories that are deleted after the suite.
+    """The command-line options. `disk` and `memory` are empty directories that are deleted after the part.
 
     `baseline` is a checkout of an earlier version. `webhooks` are the JSON values in the file `--input`.
     """
@@ -45,9 +46,9 @@ class Options:
     baseline: Path | None = None
     webhooks: Sequence[Any] = ()
 
-    def selects(self, part: str) -> bool:
-        """Return whether `--only` matches the name of a part."""
-        return bool(re.search(self.only, part))
+    def selects(self, case: str) -> bool:
+        """Return whether `--only` matches the name of a case."""
+        return bool(re.search(self.only, case))
 
 
 def progress(step: str) -> None:
@@ -61,7 +62,7 @@ def installed_version(package: str) -> str | None:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
         requirement = _REQUIREMENTS.get(package, package)
-        print(f"\nSkipped {package}, which is not installed; to include it, run `pip install {requirement}`.")
+        print(f"\nSkipped {package}, which is not installed. To include it, run `pip install {requirement}`.")
         return None
 
 
@@ -74,6 +75,21 @@ def in_rounds(cases: Mapping[K, Callable[[], V]], rounds: int) -> dict[K, list[V
             results[name].append(cases[name]())
         order.reverse()
     return results
+
+
+def in_samples(cases: Mapping[K, Callable[[], float]], *, rounds: int, samples: int) -> dict[K, list[float]]:
+    """Return each case's mean in each round. Short samples take turns, so that a slowdown affects all cases alike."""
+    results = [in_rounds(cases, samples) for _ in range(rounds)]
+    return {name: [mean(result[name]) for result in results] for name in cases}
+
+
+def private_bytes(pid: int) -> int:
+    """Return a process's resident memory without mapped files, such as LMDB's, or 0 if the process has ended."""
+    try:
+        _size, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_bytes().split())
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    return (resident - shared) * mmap.PAGESIZE
 
 
 def throughput(pool: ThreadPoolExecutor, call: Callable[[str], object], callers: int, seconds: float = 0.15) -> float:

@@ -1,4 +1,4 @@
-"""The optional `eventsourcing` library, behind the interface that the `events` suite measures."""
+"""The optional `eventsourcing` library, behind the interface that `throughput.events` measures."""
 
 # ruff: noqa: D102 - `Store` documents the methods
 

@@ -27,7 +27,7 @@ _CONNECTIONS_MAX = 300
 def has_postgres() -> bool:
     """Return whether the server and its driver are installed, and print what to install if they are not."""
     if not postgres.programs():
-        print("\nSkipped PostgreSQL; to include it, install the server, for example with `apt install postgresql`.")
+        print("\nSkipped PostgreSQL. To include it, install the server, for example with `apt install postgresql`.")
         return False
     return measure.installed_version("psycopg") is not None
 

@@ -1,4 +1,4 @@
-"""The journal and two hand-written event stores, behind the interface that the `events` suite measures."""
+"""The journal and two hand-written event stores, behind the interface that `throughput.events` measures."""
 
 # ruff: noqa: D102 - `Store` documents the methods
 

@@ -1,4 +1,4 @@
-"""The systems that the `events` and `local` suites compare, by name."""
+"""The systems that `throughput.events` and `overview` compare, by name."""
 
 from collections.abc import Callable
 

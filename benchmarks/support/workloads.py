@@ -1,4 +1,4 @@
-"""The workloads of the `events` and `local` suites.
+"""The workloads of `throughput.events` and `overview`.
 
 Each prepares an empty store, and returns a function that runs one round and returns the events per second. A round
 checks its results outside the measured time. `samples` are the events to store, which are repeated as needed.

@@ -105,14 +105,14 @@ def _print(options: measure.Options, cluster: Cluster, caption: str, workloads: 
         ceiling = measure.spread([1 / (each.commits * each.seconds) for each in rounds], ",.0f")
         rows.append([label, f"{records:.1f}", f"{seconds * 1000:.2f}", f"{commits:.2f}", ceiling, f"{rate:,.0f}"])
     measure.print_table(
-        f"{caption} The ceiling is the rate at which the lock would never be free. {measure.flush_time(options.disk)}",
+        f"{caption} The ceiling is the throughput that would saturate the lock. {measure.flush_time(options.disk)}",
         [
             "Load",
             "Records per commit",
             "ms of lock per commit",
             "Commits per event",
             "Ceiling per second",
-            "Rate reached",
+            "Measured throughput",
         ],
         rows,
     )
@@ -144,6 +144,6 @@ def run(options: measure.Options) -> None:
     if not servers.has_postgres():
         return
     with servers.primary(options.disk) as cluster:
-        for name, part in (("events", _events), ("backlogs", _backlogs)):
+        for name, print_case in (("events", _events), ("backlogs", _backlogs)):
             if options.selects(name):
-                part(options, cluster)
+                print_case(options, cluster)

@@ -1,4 +1,4 @@
-"""The price of a mirror on LMDB: the time of appends, and the time and memory of a restore."""
+"""The cost of a mirror on LMDB: the time of appends, and the time and memory of a restore."""
 
 import contextlib
 import shutil
@@ -20,6 +20,7 @@ from benchmarks.support.measure import (
     in_rounds,
     print_aligned,
     print_table,
+    private_bytes,
     throughput,
 )
 
@@ -51,7 +52,7 @@ def print_appends(options: Options, seconds: float = 1.0) -> None:
             results = in_rounds(cases, options.rounds)
             rows.append([label, *growth(results[plain], results[safe])])
     print_aligned(
-        f"The price of a mirror: milliseconds that an append takes on LMDB, in {options.rounds} rounds of "
+        f"The cost of a mirror: append latency in ms on LMDB, in {options.rounds} rounds of "
         f"{seconds:g} s. Both directories are on one disk. Logging is off. {flush_time(options.disk)}",
         ["Appends", "Without", "With a mirror", RATIO_COLUMN],
         rows,
@@ -81,17 +82,15 @@ def _restore_seconds(source: Path) -> float:
 def _restore_megabytes(source: Path) -> float:
     """Restore in a new process, and return the peak of its memory without mapped files."""
     program = "import journal, sys; journal.restore(*sys.argv[1:])"
-    kilobytes = 0
+    peak_bytes = 0
     with tempfile.TemporaryDirectory(dir=source.parent) as target:
         process = subprocess.Popen([sys.executable, "-c", program, source, target])
         while process.poll() is None:
-            for line in Path(f"/proc/{process.pid}/status").read_text(encoding="utf-8").splitlines():
-                if line.startswith("RssAnon:"):
-                    kilobytes = max(kilobytes, int(line.split()[1]))
+            peak_bytes = max(peak_bytes, private_bytes(process.pid))
             time.sleep(0.005)
     if process.returncode:
         raise RuntimeError(f"the restore from {source} failed")
-    return kilobytes / 1_000
+    return peak_bytes / 1e6
 
 
 def _print_restores(options: Options) -> None:
@@ -102,7 +101,7 @@ def _print_restores(options: Options) -> None:
             results = in_rounds(cases, options.rounds)
             rows.append([f"{orders:,}", *growth(results[backup], results[mirror]), f"{_restore_megabytes(mirror):.0f}"])
     print_table(
-        "Seconds that a restore takes, for orders with an event and an effect in three commits. "
+        "Restore time in seconds, for orders with an event and an effect in three commits. "
         "The memory is the peak of a process that restores from the mirror, without mapped pages.",
         ["Orders", "From a backup", "From the mirror", RATIO_COLUMN, "Memory, MB"],
         rows,
@@ -110,7 +109,7 @@ def _print_restores(options: Options) -> None:
 
 
 def run(options: Options) -> None:
-    """Run the selected parts."""
+    """Run the selected cases."""
     if options.selects("append"):
         print_appends(options)
     if options.selects("restore"):

@@ -1,4 +1,4 @@
-"""`recover` with many workers on LMDB: the price of keeping each stream in order, and its bounds on memory and time."""
+"""`recover` with many workers on LMDB: the cost of keeping each stream in order, and its bounds on memory and time."""
 
 import tempfile
 import time
@@ -47,10 +47,10 @@ def _print_rates(options: Options) -> None:
     ordered = rates.pop("ordered")
     print_table(
         f"Events per second with `concurrency={WORKERS}`, for {orders:,} streams with a charge and a refund. "
-        f"Each takes 20 ms. The sequential run has {orders // 30} streams. Logging is off. "
+        f"Each effect takes 20 ms. The sequential run has {orders // 30} streams. Logging is off. "
         f"{flush_time(options.disk)} "
         f"In all ordered rounds, {early['ordered']} refunds started before their charge had ended.",
-        ["Compared with", "Ordered", "Other", RATIO_COLUMN, "Early refunds of the other"],
+        ["Compared with", "Ordered", "Other", RATIO_COLUMN, "Other: refunds out of order"],
         [[name, *compare(ordered, other), f"{early[name]:,}"] for name, other in rates.items()],
     )
 
@@ -68,7 +68,7 @@ def _print_memory(options: Options) -> None:
         settled = j.recover("bank", intents=_instant_effect, concurrency=WORKERS)
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
-    print(f"\nFor {settled.ran:,} events of 100 kB in one stream, the walk allocated at most {peak / 1e6:.0f} MB.")
+    print(f"\nFor {settled.ran:,} events of 100 kB in one stream, `recover` allocated at most {peak / 1e6:.0f} MB.")
 
 
 def _print_timeouts(options: Options) -> None:
@@ -89,7 +89,7 @@ def _print_timeouts(options: Options) -> None:
 
 
 def run(options: Options) -> None:
-    """Run the selected parts."""
-    for name, part in {"rate": _print_rates, "memory": _print_memory, "timeout": _print_timeouts}.items():
+    """Run the selected cases."""
+    for name, print_case in {"rate": _print_rates, "memory": _print_memory, "timeout": _print_timeouts}.items():
         if options.selects(name):
-            part(options)
+            print_case(options)

@@ -53,8 +53,8 @@ def test_default_suite_needs_no_other_packages(tmp_path: Path) -> None:
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
     assert result.stdout.count("\n| ---") == 8
     assert "Equal work" not in result.stdout
-    assert compared_rows(result.stdout, "The price of a mirror") == {"One caller", "32 threads"}
-    assert re.search(r"Median delay, ms +\| \d", result.stdout)
+    assert compared_rows(result.stdout, "The cost of a mirror") == {"One caller", "32 threads"}
+    assert re.search(r"Median latency, ms +\| \d", result.stdout)
     logged = compared_rows(result.stdout, "The cost of logging")
     assert logged >= {"Append", "`recover`, new events", START, *EFFECTS}
     assert re.search(r"`recover`, new events +\| 1 +\| \d", result.stdout)
@@ -64,7 +64,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert compared_rows(result.stdout, "without INFO lines") >= {"Append", *EFFECTS}
+    assert compared_rows(result.stdout, "without INFO logging") >= {"Append", *EFFECTS}
     assert compared_rows(result.stdout, "Equal work", "Two") == {START, *EFFECTS}
     assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consume`"}
     for commits in ("Two", "One, shared"):
@@ -86,8 +86,8 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 
 @pytest.mark.slow(nightly=True)
 @pytest.mark.usefixtures("postgres_server")
-def test_unit_suite_compares_a_whole_request_with_both_peers() -> None:
-    command = [sys.executable, "-m", "benchmarks", "unit", "--quick", "--only", "single"]
+def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
+    command = [sys.executable, "-m", "benchmarks", "latency.requests", "--quick", "--only", "single"]
 
     output = subprocess.check_output(command, cwd=ROOT, text=True)
 
@@ -159,8 +159,8 @@ def test_kill_suite_needs_only_the_dependencies_of_the_library(tmp_path: Path) -
 
 
 @pytest.mark.slow(nightly=True)
-def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None:
-    result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "tail")
+def test_tail_part_reports_each_system_and_both_targets(tmp_path: Path) -> None:
+    result = run_with_only([*DEPENDENCIES, "eventsourcing", "typing_extensions"], tmp_path, "latency.tail")
 
     assert result.returncode == 0, result.stderr
     delays, _, targets = result.stdout.partition("The journal's targets")
@@ -170,8 +170,8 @@ def test_tail_suite_reports_each_system_and_both_targets(tmp_path: Path) -> None
 
 
 @pytest.mark.slow(nightly=True)
-def test_recover_suite_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
-    arguments = ["recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
+def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
+    arguments = ["regressions.recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
@@ -182,8 +182,8 @@ def test_recover_suite_compares_each_workload_with_the_baseline(tmp_path: Path) 
 
 
 @pytest.mark.slow(nightly=True)
-def test_blocked_suite_reports_each_phase_and_target(tmp_path: Path) -> None:
-    arguments = ["blocked", "--quick", "--only", "LMDB long", "--disk", str(tmp_path)]
+def test_blocked_part_reports_each_phase_and_target(tmp_path: Path) -> None:
+    arguments = ["scale.blocked", "--quick", "--only", "LMDB long", "--disk", str(tmp_path)]
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
@@ -194,8 +194,8 @@ def test_blocked_suite_reports_each_phase_and_target(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow(nightly=True)
-def test_timers_suite_reports_each_comparison_and_target(tmp_path: Path) -> None:
-    arguments = ["timers", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
+def test_timers_part_reports_each_comparison_and_target(tmp_path: Path) -> None:
+    arguments = ["scale.timers", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
@@ -205,9 +205,18 @@ def test_timers_suite_reports_each_comparison_and_target(tmp_path: Path) -> None
     assert "Under 50: met" in output
 
 
+def test_unknown_name_is_rejected_with_the_list_of_parts(tmp_path: Path) -> None:
+    result = run_with_only(DEPENDENCIES, tmp_path, "tenants")
+
+    assert result.returncode == 2
+    assert "latency.tenants" in result.stderr
+
+
 def test_missing_package_is_reported_before_any_suite_runs(tmp_path: Path) -> None:
-    result = run_with_only(DEPENDENCIES, tmp_path, "local", "unit")
+    result = run_with_only(DEPENDENCIES, tmp_path, "overview", "latency")
 
     assert result.returncode == 1
     assert result.stdout == ""
-    assert re.fullmatch(r"The suite `unit` needs \w+, which is not installed; run `pip install .+`\.\n", result.stderr)
+    assert re.fullmatch(
+        r"`latency.requests` needs \w+, which is not installed. Run `pip install .+`\.\n", result.stderr
+    )

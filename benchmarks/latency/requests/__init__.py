@@ -1,1 +1,1 @@
-"""The unit of a live service: one command, its effect in a consumer, and its row in a read model."""
+"""A whole request: one command, its effect in a consumer, and its row in a read model."""

@@ -1,9 +1,7 @@
 """Send commands to one system, time their effects and rows, and check them. This runs in the system's process."""
 
 import importlib
-import logging
 import sqlite3
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,74 +18,62 @@ SETTLE_SECONDS = 0.1
 
 
 class Case(NamedTuple):
-    """A load. A caller that `waits` sends no command until the previous unit is complete."""
+    """A load. A caller that `waits` sends no command until the previous request is complete."""
 
     name: str
-    units: int
+    requests: int
     waits: bool = False
     interval_seconds: float = 0
     effect_seconds: float = 0
 
 
 class Result(NamedTuple):
-    """Units per second, each unit's delay in seconds, and the CPU seconds per unit."""
+    """Requests per second, each request's latency in seconds, and the CPU seconds per request."""
 
     rate: float
-    delays: list[float]
+    latencies: list[float]
     client_cpu: float
     server_cpu: float
 
 
 class Observer:
-    """The mail provider, and the times at which each unit got its effect and its row."""
+    """The mail provider, and the times at which each request got its effect and its row."""
 
     def __init__(self) -> None:
         self.effect_seconds = 0.0
-        self.units = 0
+        self.requests = 0
         self.mails: list[int] = []
         self._mailed_at: list[Future[float]] = []
         self._stored_at: list[Future[float]] = []
 
-    def new_units(self, count: int) -> range:
+    def new_requests(self, count: int) -> range:
         """Return unused numbers."""
-        first = self.units
-        self.units += count
+        first = self.requests
+        self.requests += count
         self._mailed_at += [Future() for _ in range(count)]
         self._stored_at += [Future() for _ in range(count)]
-        return range(first, self.units)
+        return range(first, self.requests)
 
     def mail(self, number: int) -> None:
-        """Perform a unit's effect."""
+        """Perform a request's effect."""
         if self.effect_seconds:
             time.sleep(self.effect_seconds)
         self.mails.append(number)
         self._mailed_at[number].set_result(time.perf_counter())
 
     def note_row(self, number: int) -> None:
-        """Note that a unit's row has been committed."""
+        """Note that a request's row has been committed."""
         self._stored_at[number].set_result(time.perf_counter())
 
     def wait(self, number: int) -> float:
-        """Wait for a unit's effect and row, and return the time of the later one."""
+        """Wait for a request's effect and row, and return the time of the later one."""
         return max(self.wait_for_each(number))
 
     def wait_for_each(self, number: int) -> tuple[float, float]:
-        """Wait for a unit's effect and row, and return both times."""
+        """Wait for a request's effect and row, and return both times."""
         mailed_at = self._mailed_at[number].result(_WAIT_SECONDS_MAX)
         stored_at = self._stored_at[number].result(_WAIT_SECONDS_MAX)
         return mailed_at, stored_at
-
-
-def prepare_process(checkout: Path) -> None:
-    """Import the library from a checkout, and turn off the log lines of all systems, except for errors."""
-    logging.disable(logging.WARNING)
-    sys.stdout = sys.stderr
-    sys.path.insert(0, str(checkout))
-    for package in ("recovery", "journal"):
-        imported = Path(importlib.import_module(package).__path__[0])
-        if imported != checkout / package:
-            raise RuntimeError(f"the benchmark imported {imported} instead of the library in {checkout}")
-    del sys.path[0]
 
 
 def connect(location: str) -> Any:
@@ -113,7 +99,7 @@ def run_round(
 
 @contextmanager
 def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], object], Observer]]:
-    """Run a library's service, and provide its command. Afterwards, check that each unit has one effect and one row."""
+    """Run a library's service and yield its command. Afterwards, check that each request has one effect and one row."""
     with closing(connect(location)) as db:
         db.execute(CREATE_TABLE)
         db.commit()
@@ -125,21 +111,23 @@ def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], objec
 
     with closing(connect(location)) as db:
         rows = [number for (number,) in db.execute("SELECT number FROM guests")]
-    units = observer.units
+    requests = observer.requests
     for kind, numbers in (("effect", observer.mails), ("row", rows)):
-        if sorted(numbers) != list(range(units)):
-            raise RuntimeError(f"{library} did not produce one {kind} for each of {units} units: {sorted(numbers)}")
+        if sorted(numbers) != list(range(requests)):
+            raise RuntimeError(
+                f"{library} did not produce one {kind} for each of {requests} requests: {sorted(numbers)}"
+            )
 
 
 def _measure(case: Case, book: Callable[[int], object], observer: Observer, server_cpu: Callable[[], float]) -> Result:
     observer.effect_seconds = case.effect_seconds
-    numbers = observer.new_units(case.units)
+    numbers = observer.new_requests(case.requests)
     server_before = server_cpu()
     client_before = time.process_time()
     started = time.perf_counter()
 
     def send(number: int) -> float:
-        """Run a command, and return the time from which its delay counts."""
+        """Run a command, and return the time from which its latency counts."""
         due = time.perf_counter()
         if case.interval_seconds:  # A command that is sent late must not hide the stall that delayed it.
             due = started + (number - numbers.start) * case.interval_seconds
@@ -151,10 +139,10 @@ def _measure(case: Case, book: Callable[[int], object], observer: Observer, serv
 
     with ThreadPoolExecutor(1 if case.waits else THREADS) as callers:
         due_times = list(callers.map(send, numbers))
-    delays = [observer.wait(number) - due for number, due in zip(numbers, due_times, strict=True)]
-    seconds = max(time.perf_counter() - started, case.units * case.interval_seconds)
+    latencies = [observer.wait(number) - due for number, due in zip(numbers, due_times, strict=True)]
+    seconds = max(time.perf_counter() - started, case.requests * case.interval_seconds)
 
     time.sleep(SETTLE_SECONDS)
     client_seconds = time.process_time() - client_before
     server_seconds = server_cpu() - server_before
-    return Result(case.units / seconds, delays, client_seconds / case.units, server_seconds / case.units)
+    return Result(case.requests / seconds, latencies, client_seconds / case.requests, server_seconds / case.requests)

@@ -1,20 +1,19 @@
-"""Compare the unit with DBOS, `eventsourcing` and an earlier version, and print the tables."""
+"""Compare whole requests with DBOS, `eventsourcing` and an earlier version, and print the tables."""
 
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from multiprocessing import get_context
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import median
 from typing import NamedTuple
 
 import psutil
 
 from benchmarks.latency.requests import apart, load
 from benchmarks.latency.requests.load import Case, Result
-from benchmarks.support import measure, servers
+from benchmarks.support import measure, servers, versions
 from benchmarks.support.measure import CHECKOUT
 from tests.support.postgres import Cluster
 
@@ -22,14 +21,14 @@ CASES = {
     "single": Case("One at a time", 40, waits=True),
     # A rate of 20 would keep in step with the polls.
     "fixed": Case("19 per second", 25, interval_seconds=1 / 19),
-    "flat": Case("Flat out", 160),
-    "slow": Case("Flat out, effect of 20 ms", 100, effect_seconds=0.02),
+    "flat": Case("Full load", 160),
+    "slow": Case("Full load, effect of 20 ms", 100, effect_seconds=0.02),
 }
-APART = CASES["fixed"]._replace(units=40)
-"""The load of the part `apart`, whose consumer and read model are in another process than its commands."""
+APART = CASES["fixed"]._replace(requests=40)
+"""The load of the case `apart`, whose consumer and read model are in another process than its commands."""
 PEERS = ("dbos", "eventsourcing")
 _ENDS = ("Until the effect starts", "Until the row")
-"""The label of each field of `apart.Delays`."""
+"""The label of each field of `apart.Latencies`."""
 _BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", measure.RATIO_COLUMN)
 
 
@@ -53,12 +52,12 @@ Results = dict[System, list[Result]]
 
 
 def run(options: measure.Options) -> None:
-    """Measure the parts whose names match `--only`."""
-    cases = [case for part, case in CASES.items() if options.selects(part)]
+    """Measure the cases whose names match `--only`."""
+    cases = [case for name, case in CASES.items() if options.selects(name)]
     if not cases and not options.selects("apart"):
         return
     if options.baseline and not (options.baseline / "journal" / "contrib" / "_read_models").exists():
-        print("\nSkipped the baseline, which has no `sql.ReadModel`.")
+        print("\nSkipped the baseline, because this part needs `sql.ReadModel`, which is new in 1.0.0rc7.")
         options = replace(options, baseline=None)
     with _started(options) as runners:
         if cases:
@@ -86,12 +85,12 @@ def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
                 if version := measure.installed_version(peer):
                     systems.append(System(peer, "PostgreSQL"))
                     facts.append(f"The version of {peer} is {version}.")
-        print("\nA unit is one command, its effect and its row.", *facts)
+        print("\nEach request runs a command, performs its effect and adds a row to a read model.", *facts)
 
         runners = {}
         for system in systems:
             checkout = checkouts.get(system.name, CHECKOUT)
-            process = ProcessPoolExecutor(1, get_context("spawn"), load.prepare_process, (checkout,))
+            process = versions.new_process(checkout)
             runners[system] = Runner(stack.enter_context(process), checkout, places[system.store])
         yield runners
 
@@ -99,7 +98,7 @@ def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
 def _together(options: measure.Options, runners: dict[System, Runner], cases: list[Case]) -> None:
     """Measure the cases in which one process runs the commands and the background work."""
     if options.quick:
-        cases = [case._replace(units=load.THREADS) for case in cases]
+        cases = [case._replace(requests=load.THREADS) for case in cases]
     calls = {system: partial(_run_round, system, runner, cases) for system, runner in runners.items()}
     rounds = measure.in_rounds(calls, options.rounds)
 
@@ -113,7 +112,7 @@ def _together(options: measure.Options, runners: dict[System, Runner], cases: li
 
 
 def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, Result]:
-    measure.progress(f"unit: {system.name} on {system.store}")
+    measure.progress(f"request: {system.name} on {system.store}")
     library = system.name if system.name in PEERS else "journal"
     server_cpu = partial(_server_cpu_seconds, runner.place)
     with servers.new_location(runner.place) as location:
@@ -133,8 +132,8 @@ def _server_cpu_seconds(place: Cluster | Path) -> float:
 
 
 def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
-    """Measure the journal's delays with the consumer and the read model in a separate process."""
-    case = APART._replace(units=load.THREADS) if options.quick else APART
+    """Measure the journal's latencies with the consumer and the read model in a separate process."""
+    case = APART._replace(requests=load.THREADS) if options.quick else APART
     calls = {
         system: partial(_run_apart_round, system, runner, case)
         for system, runner in runners.items()
@@ -147,14 +146,14 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
     for system, results in rounds.items():
         row = list(system)
         for end, series in zip(_ENDS, zip(*results, strict=True), strict=True):
-            medians[end, system] = [1000 * median(delays) for delays in series]
-            all_delays = [delay for delays in series for delay in delays]
-            row += [measure.spread(medians[end, system]), f"{1000 * _percentile_99(all_delays):.1f}"]
+            medians[end, system] = [1000 * median(latencies) for latencies in series]
+            all_latencies = [latency for latencies in series for latency in latencies]
+            row += [measure.spread(medians[end, system]), f"{1000 * measure.percentile(all_latencies, 99):.1f}"]
         rows.append(row)
     measure.print_table(
-        f"The consumer and the read model in a separate process, at {case.name}, with {case.units} units "
-        "in each round. Times are the median milliseconds of a round.",
-        ["System", "Store", _ENDS[0], "99th percentile", _ENDS[1], "99th percentile"],
+        f"The consumer and the read model in a separate process, at {case.name}, with {case.requests} requests "
+        "in each round. Latencies are in ms, and the ranges show the median of each round.",
+        ["System", "Store", _ENDS[0], "p99", _ENDS[1], "p99"],
         rows,
     )
     if options.baseline:
@@ -163,17 +162,13 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
             for (end, system), before in medians.items()
             if system.name == "baseline"
         ]
-        measure.print_table("The same delays against the baseline.", _BASELINE_COLUMNS, rows)
+        measure.print_table("The same latencies against the baseline.", _BASELINE_COLUMNS, rows)
 
 
-def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Delays:
-    measure.progress(f"unit: {system.name} on {system.store}, in two processes")
+def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Latencies:
+    measure.progress(f"request: {system.name} on {system.store}, in two processes")
     with servers.new_location(runner.place) as location:
         return runner.process.submit(apart.run_round, runner.checkout, location, case).result()
-
-
-def _percentile_99(delays: list[float]) -> float:
-    return quantiles(delays, n=100, method="inclusive")[98]
 
 
 def _rates(rounds: list[Result]) -> list[float]:
@@ -183,17 +178,17 @@ def _rates(rounds: list[Result]) -> list[float]:
 def _print_case(case: Case, results: Results) -> None:
     rows = []
     for system, rounds in results.items():
-        delays = [delay for each in rounds for delay in each.delays]
+        latencies = [latency for each in rounds for latency in each.latencies]
         times = [
-            median(delays),
-            _percentile_99(delays),
+            median(latencies),
+            measure.percentile(latencies, 99),
             median(each.client_cpu for each in rounds),
             median(each.server_cpu for each in rounds),
         ]
         rows.append([*system, measure.spread(_rates(rounds)), *(f"{seconds * 1000:.1f}" for seconds in times)])
     measure.print_table(
-        f"{case.name}, with {case.units} units in each round. Times are in milliseconds for one unit.",
-        ["System", "Store", "Units per second", "Median delay", "99th percentile", "Client CPU", "Server CPU"],
+        f"{case.name}, with {case.requests} requests in each round. Times are in ms per request.",
+        ["System", "Store", "Requests per second", "Median latency", "p99", "Client CPU", "Server CPU"],
         rows,
     )
 
@@ -208,13 +203,13 @@ def _print_peers(results: dict[Case, Results]) -> None:
                 ours = systems[System("journal", system.store)]
                 rows.append([case.name, system.name, *measure.compare(_rates(ours), _rates(rounds))])
     if rows:
-        header = ["Case", "Peer", "Journal", "Peer's rate", measure.RATIO_COLUMN]
-        measure.print_table("Units per second on PostgreSQL against the other libraries.", header, rows)
+        header = ["Case", "Compared with", "journal", "Other library", measure.RATIO_COLUMN]
+        measure.print_table("Throughput on PostgreSQL in requests per second. Higher is better.", header, rows)
 
 
 def _milliseconds(case: Case, rounds: list[Result]) -> list[float]:
     if case.interval_seconds:
-        return [1000 * median(each.delays) for each in rounds]
+        return [1000 * median(each.latencies) for each in rounds]
     return [1000 / rate for rate in _rates(rounds)]
 
 
@@ -232,7 +227,7 @@ def _print_baseline(results: dict[Case, Results]) -> None:
                 now = _milliseconds(case, systems[System("journal", system.store)])
                 rows.append([case.name, system.store, *_against_baseline(before, now)])
     measure.print_table(
-        "Milliseconds of elapsed time per unit, or of median delay if the rate is fixed. Lower is better.",
+        "Milliseconds of elapsed time per request, or of median latency if the rate is fixed. Lower is better.",
         _BASELINE_COLUMNS,
         rows,
     )

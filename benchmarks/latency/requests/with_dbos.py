@@ -1,4 +1,4 @@
-"""The unit as a DBOS workflow of one transaction and one step. It runs in the caller, so no queue delays it."""
+"""The request as a DBOS workflow of one transaction and one step. It runs in the caller, so no queue latencies it."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""The unit as an aggregate of `eventsourcing`, with one projection for the effect and one for the row."""
+"""The request as an aggregate of `eventsourcing`, with one projection for the effect and one for the row."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

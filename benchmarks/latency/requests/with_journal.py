@@ -1,4 +1,4 @@
-"""The unit as a command, a consumer and a read model. It also runs with the baseline's library."""
+"""The request as a command, a consumer and a read model. It also runs with the baseline's library."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext

@@ -1,1 +1,1 @@
-"""Short programs that open a store, append an event and run its effect. The `local` suite times their start."""
+"""Short programs that open a store, append an event and run its effect. The default suite times their start."""

@@ -1,53 +1,67 @@
-"""CPU times against an earlier version. Two processes take turns, so that both meet the same speed of the machine."""
+"""CPU times against an earlier version. Two processes take turns, so that a slowdown affects both alike."""
 
-import json
 import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from statistics import mean
-from types import ModuleType
-from typing import Any
 
 from benchmarks.regressions.calls import sampler
-from benchmarks.support import measure
+from benchmarks.support import measure, versions
+from benchmarks.support.backends import Backend, on_each_backend
 from benchmarks.support.measure import CHECKOUT
 
+CASES = {"calls": sampler.CALLS_COMPARED, "states": sampler.STATES_COMPARED}
 SAMPLES_PER_ROUND = 12
 IMPORTS_PER_ROUND = 3
 _TIMED_IMPORT = "import time; started = time.process_time(); import journal; print(time.process_time() - started)"
 
 
-def print_table(
-    options: measure.Options, checkout: Path, new_location: Callable[[ExitStack], str], workloads: sampler.Workloads
-) -> None:
-    """Compare this checkout with another, in one kind of store."""
+def run(options: measure.Options) -> None:
+    """Compare this checkout with `--baseline` on each backend."""
+    on_each_backend(options, CASES, _print_tables)
+    if options.selects("import"):
+        _print_import(options)
+
+
+def _print_tables(options: measure.Options, backend: Backend) -> None:
+    for case, workloads in CASES.items():
+        if backend.selects(case):
+            measure.progress(f"{backend.name}: {case}")
+            _print_table(options, backend, workloads)
+
+
+def _print_table(options: measure.Options, backend: Backend, workloads: sampler.Workloads) -> None:
+    assert options.baseline is not None
     samples = 2 if options.quick else SAMPLES_PER_ROUND
     rows = []
-    with started(checkout.resolve(), sampler) as old, started(CHECKOUT, sampler) as new:
+    with versions.running_sampler(options.baseline, sampler) as old, versions.running_sampler(CHECKOUT, sampler) as new:
         for label in workloads:
             with ExitStack() as stack:
-                cases = {each: stack.enter_context(sampling(each, label, new_location(stack))) for each in (old, new)}
+                cases = {
+                    process: stack.enter_context(versions.sampling(process, label, backend.new_location(stack)))
+                    for process in (old, new)
+                }
                 measure.in_rounds(cases, 2)  # Warm up.
-                rounds = [measure.in_rounds(cases, samples) for _ in range(options.rounds)]
-            before = [mean(times[old]) for times in rounds]
-            after = [mean(times[new]) for times in rounds]
-            rows.append([label, *measure.growth(before, after)])
+                seconds = measure.in_samples(cases, rounds=options.rounds, samples=samples)
+            before_us = [1e6 * each for each in seconds[old]]
+            after_us = [1e6 * each for each in seconds[new]]
+            rows.append([label, *measure.growth(before_us, after_us)])
     measure.print_table(
-        f"Microseconds of the calling process's CPU time, with {samples} samples in each round. Lower is better.",
+        f"CPU time of the calling process in microseconds, with {samples} samples per round. Lower is better.",
         ["Call", "Baseline", "Now", measure.RATIO_COLUMN],
         rows,
     )
 
 
-def print_import(options: measure.Options, checkout: Path) -> None:
+def _print_import(options: measure.Options) -> None:
     """Compare the CPU time of `import journal` in a new process."""
+    assert options.baseline is not None
+    print("\n## Import time")
     with tempfile.TemporaryDirectory(dir=options.disk) as cache:
-        paths = {"before": checkout.resolve(), "after": CHECKOUT}
+        paths = {"before": options.baseline.resolve(), "after": CHECKOUT}
         cases = {name: partial(_import_ms, path, cache) for name, path in paths.items()}
         measure.in_rounds(cases, 1)  # Compile the bytecode, which only one of the checkouts may have.
         times = measure.in_rounds(cases, options.rounds * IMPORTS_PER_ROUND)
@@ -63,29 +77,3 @@ def _import_ms(checkout: Path, cache: str) -> float:
     return 1000 * float(
         subprocess.check_output([sys.executable, "-P", "-c", _TIMED_IMPORT], env=os.environ | variables)
     )
-
-
-@contextmanager
-def started(checkout: Path, program: ModuleType) -> Iterator[Any]:
-    """Run a sampler with the library of a checkout, and yield its process."""
-    command = [sys.executable, "-B", "-P", str(program.__file__)]
-    environment = os.environ | {"PYTHONPATH": str(checkout), "PYTHONHASHSEED": "0"}
-    process: Any = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True)
-    with process:
-        imported = Path(process.stdout.readline().strip())
-        if imported.parent != checkout / "journal":
-            raise RuntimeError(f"the sampler imported {imported} instead of the library in {checkout}")
-        yield process
-
-
-@contextmanager
-def sampling(process: Any, workload: object, location: str) -> Iterator[Callable[[], float]]:
-    """Start a workload in a sampler, and yield a function that takes a sample in microseconds."""
-
-    def ask(line: str) -> str:
-        print(line, file=process.stdin, flush=True)
-        return str(process.stdout.readline())
-
-    print(json.dumps([workload, location]), file=process.stdin)
-    yield lambda: float(ask("sample")) * 1e6
-    ask("close")

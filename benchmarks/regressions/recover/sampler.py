@@ -135,7 +135,7 @@ def _live(j: journal.Journal, events: int, workers: int, effect_seconds: float) 
 def main() -> None:
     """Read a workload and a location, print a sample for each line `sample`, and start over after any other line."""
     logging.getLogger("journal").setLevel(logging.ERROR)  # Each new journal would log `journal_created`.
-    parts = {
+    cases = {
         "ordered": _backlog,
         "instant": _backlog,
         "settled": _settled,
@@ -145,8 +145,8 @@ def main() -> None:
     }
     print(journal.__file__, flush=True)
     for line in sys.stdin:
-        (part, *arguments), location = json.loads(line)
-        with journal.open(location) as j, closing(parts[part](j, *arguments)) as samples:
+        (case, *arguments), location = json.loads(line)
+        with journal.open(location) as j, closing(cases[case](j, *arguments)) as samples:
             while input() == "sample":
                 print(next(samples), flush=True)
         print("closed", flush=True)

@@ -1,4 +1,4 @@
-"""Compare the rate of 16 writers with that of an earlier version.
+"""Compare the throughput of 16 writers with that of an earlier version.
 
 `NOTIFY` takes a lock of the whole server until its transaction has committed. If that commit waited for the standby,
 the writers would wait for it one after another. Separate processes would suffer most, because they share no commit.
@@ -9,13 +9,11 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from benchmarks.latency.requests.load import prepare_process
 from benchmarks.regressions.standby import clients
-from benchmarks.support import measure, servers
+from benchmarks.support import measure, servers, versions
 from benchmarks.support.measure import CHECKOUT
 from tests.support.postgres import Cluster
 
@@ -36,9 +34,7 @@ def run(options: measure.Options) -> None:
     """Print a row for each distance to the standby, and each shape of writers that matches `--only`."""
     if not servers.has_postgres():
         return
-    if options.baseline is None:
-        print("\nSkipped the standby, which needs --baseline.")
-        return
+    assert options.baseline is not None
     writers = 2 if options.quick else WRITERS
     shapes = [shape for shape in ("processes", "threads") if options.selects(shape)]
     if not shapes:
@@ -60,7 +56,7 @@ def run(options: measure.Options) -> None:
     measure.print_table(
         "Single appends per second on PostgreSQL with a synchronous standby, while a consumer runs in another process. "
         f"{measure.flush_time(options.disk)}",
-        ["Writers", "Delay of the standby, ms", "Now", "Baseline", measure.RATIO_COLUMN],
+        ["Writers", "Added standby latency, ms", "Now", "Baseline", measure.RATIO_COLUMN],
         rows,
     )
 
@@ -68,17 +64,16 @@ def run(options: measure.Options) -> None:
 @contextmanager
 def _started(checkout: Path, writers: int) -> Iterator[Processes]:
     with ExitStack() as stack:
-        new_process = partial(ProcessPoolExecutor, 1, get_context("spawn"), prepare_process, (checkout,))
-        consumer = stack.enter_context(new_process())
-        yield Processes(consumer, [stack.enter_context(new_process()) for _ in range(writers)])
+        consumer = stack.enter_context(versions.new_process(checkout))
+        yield Processes(consumer, [stack.enter_context(versions.new_process(checkout)) for _ in range(writers)])
 
 
 def _measure(
-    options: measure.Options, cluster: Cluster, versions: dict[str, Processes], shape: str
+    options: measure.Options, cluster: Cluster, by_version: dict[str, Processes], shape: str
 ) -> dict[str, list[float]]:
     with ExitStack() as stack:
         cases = {}
-        for version, (consumer, writers) in versions.items():
+        for version, (consumer, writers) in by_version.items():
             processes = writers if shape == "processes" else writers[:1]
             threads = len(writers) // len(processes)
             location = stack.enter_context(servers.new_location(cluster))

@@ -1,8 +1,7 @@
-"""The memory and the delays of a consumer behind one long blocked stream, and behind very many short ones."""
+"""The memory and the latencies of a consumer behind one long blocked stream, and behind very many short ones."""
 
 import math
 import multiprocessing
-import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -15,10 +14,10 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks.scale.blocked import reports, sender
-from benchmarks.support import measure, servers
+from benchmarks.support import measure
+from benchmarks.support.backends import Backend, on_each_backend
 from benchmarks.support.measure import percentile, two_digits
 from benchmarks.support.traffic import EVENTS_PER_SECOND, WORKERS
-from tests.support.postgres import with_schema
 
 HEALTHY_STREAMS = 1_000
 STEADY_SECONDS = 10
@@ -29,7 +28,7 @@ CATCH_UP_SECONDS_MAX = 30
 BATCH_EVENTS = 1_000
 GROWTH_MB_MAX = 50
 PHASE_SECONDS_MAX = 1_800
-POSTGRES_SHARE = 0.1
+SHARES = {"LMDB": 1, "PostgreSQL": 0.1}
 """PostgreSQL gets smaller outages. One stream drains an event at a time, with several round trips for each."""
 QUICK_SHARE = 0.001
 RETRY = journal.Retry(maximum=60)
@@ -67,27 +66,18 @@ class Webhook:
 
 
 def run(options: measure.Options) -> None:
-    """Measure the selected outages on each store."""
-    if outages := _selected(options, "LMDB", 1):
-        print(f"\n## LMDB\n\n{measure.flush_time(options.disk)}")
-        _measure_all(options, outages, lambda: str(options.disk / secrets.token_hex(4)))
-    if (outages := _selected(options, "PostgreSQL", POSTGRES_SHARE)) and servers.has_postgres():
-        with servers.primary(options.disk) as cluster, servers.distant(cluster, min(options.round_trips_ms)) as url:
-            print(f"\n## PostgreSQL\n\n{measure.flush_time(options.disk)} {servers.round_trip_time(url)}")
-            _measure_all(options, outages, lambda: with_schema(url, f"run_{secrets.token_hex(4)}"))
+    """Measure the selected outages on each backend."""
+    on_each_backend(options, OUTAGES, _print_tables)
 
 
-def _selected(options: measure.Options, store: str, share: float) -> list[Outage]:
-    share = QUICK_SHARE if options.quick else share
-    return [outage.scaled(share) for part, outage in OUTAGES.items() if options.selects(f"{store} {part}")]
-
-
-def _measure_all(options: measure.Options, outages: list[Outage], new_location: Callable[[], str]) -> None:
-    reference = new_location()
+def _print_tables(options: measure.Options, backend: Backend) -> None:
+    share = QUICK_SHARE if options.quick else SHARES[backend.name]
+    outages = [outage.scaled(share) for case, outage in OUTAGES.items() if backend.selects(case)]
+    reference = backend.new_location()
     Trial(reference, SMALL_OUTAGE, is_quick=options.quick).begin()
     for outage in outages:
         print(f"\n### Failing streams: {outage.streams:,}. Waiting events: {outage.events:,}.")
-        location = new_location()
+        location = backend.new_location()
         trial = Trial(location, outage, is_quick=options.quick)
         trial.begin()
         reports.print_table(options, location, reference)
@@ -127,7 +117,7 @@ class Trial:
         _store_backlog(self._location, outage)
         board.is_down = True
         with self._running_sender():
-            self._measure("First read and first failures", lambda: board.refused_streams == outage.streams)
+            self._measure("First read and first failures", lambda: board.failed_streams == outage.streams)
             steady_until = time.monotonic() + self._steady_seconds
             self._measure("Steady", lambda: time.monotonic() >= steady_until)
 
@@ -144,26 +134,28 @@ class Trial:
             raise RuntimeError(f"{board.misordered} webhooks were repeated or out of order")
 
     def print_tables(self) -> None:
-        """Print the delays and the targets."""
+        """Print the latencies and the targets."""
         settled_reads = self._board.settled_reads
         measure.print_aligned(
             f"Another process appends {EVENTS_PER_SECOND} healthy events per second, for {WORKERS} workers."
-            "\nMilliseconds from the time at which such an append is due until its effect starts. Lower is better.",
-            ["Phase", "Duration, s", "Healthy events", "Median", "99th percentile", "Maximum"],
+            "\nLatency in ms from a scheduled append to the start of its effect. Lower is better.",
+            ["Phase", "Duration, s", "Healthy events", "Median", "p99", "Maximum"],
             self._rows,
         )
         memory_target = measure.verdict(f"Under {GROWTH_MB_MAX}", is_met=self._growth_mb < GROWTH_MB_MAX)
         reads_target = measure.verdict("None", is_met=settled_reads == 0)
         rows = [
-            ["Highest growth of the private memory, MB", two_digits(self._growth_mb), memory_target],
-            ["Settled events that the restart has read", f"{settled_reads:,}", reads_target],
-            ["Its reads of waiting events, including retries", f"{self._rereads:,}", ""],
+            ["Peak growth of private memory, MB", two_digits(self._growth_mb), memory_target],
+            ["Settled events reread after the restart", f"{settled_reads:,}", reads_target],
+            ["Waiting events reread, including retries", f"{self._rereads:,}", ""],
         ]
-        measure.print_aligned("The consumer's process in that outage.", ["Measure", "Result", "Target"], rows)
+        measure.print_aligned(
+            "The consumer's memory and reads during this outage.", ["Measure", "Result", "Target"], rows
+        )
 
     @contextmanager
     def _running_sender(self) -> Iterator[None]:
-        """Start a sender. The appends start with its consumer, so that no delay includes the start of Python."""
+        """Start a sender. The appends start with its consumer, so that no latency includes the start of Python."""
         must_stop = threading.Event()
         with (
             journal.open(self._location, events=Webhook) as j,
@@ -191,7 +183,7 @@ class Trial:
             due += 1 / EVENTS_PER_SECOND
 
     def _measure(self, phase: str, has_ended: Callable[[], bool]) -> None:
-        """Note the delays of a phase. It lasts until the healthy events have caught up too."""
+        """Note the latencies of a phase. It lasts until the healthy events have caught up too."""
         measure.progress(f"{self._outage.events:,} events in {self._outage.streams:,} streams: {phase}")
         first = len(self._due_at)
         started = time.monotonic()
@@ -202,8 +194,8 @@ class Trial:
         seconds = time.monotonic() - started
         numbers = range(first, len(self._due_at))
         self._wait_until(lambda: self._first_unsent >= numbers.stop)
-        delays_ms = [1_000 * (self._board.started_at[number] - self._due_at[number]) for number in numbers]
-        figures = [median(delays_ms), percentile(delays_ms, 99), max(delays_ms)]
+        latencies_ms = [1_000 * (self._board.started_at[number] - self._due_at[number]) for number in numbers]
+        figures = [median(latencies_ms), percentile(latencies_ms, 99), max(latencies_ms)]
         self._rows.append([phase, two_digits(seconds), f"{len(numbers):,}", *map(two_digits, figures)])
 
     def _lag_seconds(self) -> float:

@@ -12,9 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-import psutil
-
 import journal
+from benchmarks.support import measure
 from benchmarks.support.traffic import EFFECT_SECONDS, WORKERS
 
 HEALTHY_EVENTS_MAX = 200_000
@@ -29,7 +28,7 @@ class Board(ctypes.Structure):
         is_down: Whether the endpoints of the dead streams refuse their webhooks.
         is_open: Whether the process has opened the journal.
         may_run: Whether its consumer should run. Clearing this ends the process.
-        refused_streams: The number of dead streams that have been tried.
+        failed_streams: The number of dead streams that have been tried.
         dead_sent: The number of their webhooks that have succeeded.
         dead_reads: How often the current process has decoded one of their events.
         settled_reads: How often an event that an earlier process has sent was decoded.
@@ -41,7 +40,7 @@ class Board(ctypes.Structure):
         ("is_down", ctypes.c_bool),
         ("is_open", ctypes.c_bool),
         ("may_run", ctypes.c_bool),
-        ("refused_streams", ctypes.c_int64),
+        ("failed_streams", ctypes.c_int64),
         ("dead_sent", ctypes.c_int64),
         ("dead_reads", ctypes.c_int64),
         ("settled_reads", ctypes.c_int64),
@@ -88,7 +87,7 @@ class Sender:
         with self._lock:
             if board.is_down:
                 self._sent.setdefault(event.stream, 0)
-                board.refused_streams = len(self._sent)
+                board.failed_streams = len(self._sent)
                 raise journal.NotPerformed("the endpoint refuses connections")
             board.misordered += event.data.number != self._sent[event.stream]
             self._sent[event.stream] += 1
@@ -127,8 +126,7 @@ def opened(location: str, board: Board, retry: journal.Retry) -> Iterator[Callab
     def private_bytes() -> int:
         if not process.is_alive():
             raise RuntimeError(f"the sender exited with status {process.exitcode}")
-        memory = psutil.Process(process.pid).memory_info()
-        return int(memory.rss - memory.shared)
+        return measure.private_bytes(process.pid)
 
     try:
         while not board.is_open:

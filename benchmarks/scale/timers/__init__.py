@@ -1,1 +1,1 @@
-"""The suite `timers`: many pending timers, their latency, and a burst against APScheduler."""
+"""Many pending timers, their latency, and a burst against APScheduler."""

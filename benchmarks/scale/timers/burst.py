@@ -48,7 +48,7 @@ def print_table(options: measure.Options, store: str, new_location: Callable[[],
     database = "SQLite on the same disk" if store == "LMDB" else "the same server"
     measure.print_aligned(
         f"{store}: timers per second in a burst of {count:,}. The journal appends each event and deletes its timer. "
-        f"{PEER} {version} calls a function and deletes its job, using {database}. {measure.flush_time(options.disk)}",
+        f"{PEER} {version} calls a function and deletes its job, using {database}.",
         ["The journal also runs", "journal", PEER, measure.RATIO_COLUMN, "Target"],
         rows,
     )

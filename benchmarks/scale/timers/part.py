@@ -1,44 +1,27 @@
-"""Runs the selected parts on each store."""
-
-import itertools
-from collections.abc import Callable
+"""Measure a burst of due timers, and a journal with many pending timers."""
 
 from benchmarks.scale.timers import burst, pending
-from benchmarks.support import measure, servers
-from tests.support.postgres import sql, with_schema
+from benchmarks.support import measure
+from benchmarks.support.backends import Backend, on_each_backend
 
-PARTS = ("burst", "costs", "live")
+CASES = ("burst", "costs", "live")
 FEW_TIMERS = 1_000
 MANY_TIMERS = {"LMDB": 1_000_000, "PostgreSQL": 100_000}
 
 
 def run(options: measure.Options) -> None:
-    """Print the figures of each store."""
-    names = (f"timers_{number}" for number in itertools.count())
-    _print_store(options, "LMDB", lambda: str(options.disk / next(names)))
-    if _selected_parts(options, "PostgreSQL") and servers.has_postgres():
-        with servers.primary(options.disk) as cluster:
-            _print_store(options, "PostgreSQL", lambda: _new_schema(cluster.url, next(names)))
+    """Measure the selected cases on each backend."""
+    on_each_backend(options, CASES, _print_tables)
 
 
-def _selected_parts(options: measure.Options, store: str) -> set[str]:
-    return {part for part in PARTS if options.selects(f"{store} {part}")}
-
-
-def _new_schema(url: str, name: str) -> str:
-    sql(url, f"CREATE SCHEMA {name}")
-    return with_schema(url, name)
-
-
-def _print_store(options: measure.Options, store: str, new_location: Callable[[], str]) -> None:
-    parts = _selected_parts(options, store)
-    if "burst" in parts:
-        burst.print_table(options, store, new_location)
-    if parts.isdisjoint({"costs", "live"}):
+def _print_tables(options: measure.Options, backend: Backend) -> None:
+    if backend.selects("burst"):
+        burst.print_table(options, backend.name, backend.new_location)
+    if not backend.selects("costs") and not backend.selects("live"):
         return
-    many = pending.fill(new_location(), 100 if options.quick else MANY_TIMERS[store])
-    if "costs" in parts:
-        few = pending.fill(new_location(), 10 if options.quick else FEW_TIMERS)
-        pending.print_costs(options, store, few, many)
-    if "live" in parts:
-        pending.print_live(options, store, many)
+    many = pending.fill(backend.new_location(), 100 if options.quick else MANY_TIMERS[backend.name])
+    if backend.selects("costs"):
+        few = pending.fill(backend.new_location(), 10 if options.quick else FEW_TIMERS)
+        pending.print_costs(options, backend.name, few, many)
+    if backend.selects("live"):
+        pending.print_live(options, backend.name, many)

@@ -16,13 +16,11 @@ from functools import partial
 from queue import SimpleQueue
 from statistics import median
 
-import psutil
-
 import journal
 from benchmarks.scale.timers import orders
 from benchmarks.support import measure
+from benchmarks.support.backends import vacuum
 from journal.admin import Admin
-from tests.support.postgres import sql
 
 Call = Callable[[], object]
 
@@ -48,8 +46,7 @@ def fill(location: str, count: int) -> Filled:
     measure.progress(f"Setting {count:,} timers")
     with orders.open_journal(location) as j:
         orders.set_timers(j, range(count), datetime.now(UTC) + orders.FAR_AHEAD, timedelta(seconds=1))
-    if location.startswith("postgresql:"):
-        sql(location, "VACUUM ANALYZE")  # Otherwise autovacuum may run during the measurements.
+    vacuum(location)
     return Filled(location, count)
 
 
@@ -63,7 +60,7 @@ def print_costs(options: measure.Options, store: str, few: Filled, many: Filled)
         rows += [_compare(options, label, with_few[label], with_many[label]) for label in with_few]
     rows.append(_compare_status(options, few, many))
     measure.print_aligned(
-        f"{store}: milliseconds for a call, by the number of pending timers. {measure.flush_time(options.disk)}",
+        f"{store}: milliseconds for a call, by the number of pending timers.",
         ["Call", f"{few.count:,} timers", f"{many.count:,} timers", measure.RATIO_COLUMN, "Target"],
         rows,
     )
@@ -124,14 +121,14 @@ def print_live(options: measure.Options, store: str, many: Filled) -> None:
     seconds = 0.1 if options.quick else 20
     # In this process, the memory that was freed after setting the timers would hide any growth.
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        process = psutil.Process(pool.submit(_pid_after_imports).result())
-        samples_mb = [_private_mb(process)]
+        pid = pool.submit(_pid_after_imports).result()
+        samples = [measure.private_bytes(pid)]
         serving = pool.submit(_serve, many, seconds)
         while wait([serving], timeout=0.05).not_done:
-            samples_mb.append(_private_mb(process))
+            samples.append(measure.private_bytes(pid))
         latencies_ms = serving.result()
     p99_ms = measure.percentile(latencies_ms, 99)
-    growth_mb = max(samples_mb) - samples_mb[0]
+    growth_mb = (max(samples) - samples[0]) / 1e6
     measure.print_aligned(
         f"{store}: {DUE_PER_SECOND} timers become due per second for {seconds} s, while {many.count:,} others are "
         "pending. The latency lasts from a timer's due time until its effect starts in a consumer.",
@@ -151,11 +148,6 @@ def _row_with_limit(label: str, value: float, limit: int) -> list[str]:
 def _pid_after_imports() -> int:
     """Return the process's ID. Unlike `os.getpid`, this function makes a new process import the library first."""
     return os.getpid()
-
-
-def _private_mb(process: psutil.Process) -> float:
-    memory = process.memory_info()
-    return (memory.rss - getattr(memory, "shared", 0)) / 1e6
 
 
 def _serve(filled: Filled, seconds: float) -> list[float]:

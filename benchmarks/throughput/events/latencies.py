@@ -22,7 +22,7 @@ def watched(system: str, location: str, role: Role, pause_seconds: float) -> Ite
     context, sequences = multiprocessing.get_context("spawn"), itertools.count()
     receiver, sender = context.Pipe(duplex=False)
 
-    def delay_ms() -> float:
+    def latency_ms() -> float:
         time.sleep(random.uniform(0, 2 * pause_seconds))  # Do not fall into step with the other process's polling.
         sequence = next(sequences)
         events = take(SMALL_EVENTS, 1, sequence)
@@ -43,8 +43,8 @@ def watched(system: str, location: str, role: Role, pause_seconds: float) -> Ite
         process = context.Process(target=_report_arrivals, args=(system, location, role, sender))
         process.start()
         try:
-            delay_ms()  # The first event also waits for the process to start.
-            yield delay_ms
+            latency_ms()  # The first event also waits for the process to start.
+            yield latency_ms
         finally:
             process.kill()
             process.join()

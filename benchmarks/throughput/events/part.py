@@ -1,7 +1,5 @@
 """The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
 
-import secrets
-import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
@@ -13,14 +11,12 @@ from typing import Any
 import msgspec
 
 import journal
-from benchmarks.regressions.calls import part as baseline, sampler
-from benchmarks.scale import decoding, history, million, tags
 from benchmarks.support import measure, servers, workloads
+from benchmarks.support.backends import Backend, vacuum
 from benchmarks.support.stores import Store
 from benchmarks.support.systems import open_store
 from benchmarks.support.workloads import SMALL_EVENTS, Round, check
 from benchmarks.throughput.events import commands, gaps, latencies, wins
-from tests.support.postgres import sql, with_schema
 
 FOLLOWED_PER_SECOND = 5
 
@@ -42,8 +38,8 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("sql", "SQL read model, one statement per event", workloads.read_model),
 ]
 """The name for `--only`, the label and the function of each row."""
-WEBHOOK_PARTS = {"append", "threads", "batch", "stream"}
-MISSING_PARTS = {
+WEBHOOK_CASES = {"append", "threads", "batch", "stream"}
+MISSING_CASES = {
     "journal": set(),
     "eventsourcing": {"recover"},
     "eventsourcing with functions": {"recover"},
@@ -61,7 +57,7 @@ class Comparison:
     systems: Sequence[str]
     url: str = ""
     rates: dict[str, wins.Rates] = field(default_factory=dict)
-    """The results of `run` for small events, by part."""
+    """The results of `run` for small events, by case."""
 
     def run(self, *, is_nearest: bool) -> None:
         """Print the tables, with the rows that match `--only`. Some are measured only at the shortest distance."""
@@ -81,39 +77,20 @@ class Comparison:
             self._run_nearest()
 
     def _run_nearest(self) -> None:
-        parts = {
-            "history": self._history,
-            "idle": self._idle,
-            "types": self._types,
-            "execute": self._execute,
-            "open": self._open,
-        }
-        if self.url:
-            parts["gaps"] = self._gaps
-        for name, part in parts.items():
-            if self.options.selects(name):
-                part()
-        if self.options.baseline and self.options.selects("baseline"):
-            self._progress("Baseline")
-            baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.CALLS_COMPARED)
-            if not self.url:
-                baseline.print_import(self.options, self.options.baseline)
-        if self.options.baseline and self.options.selects("states"):
-            self._progress("States")
-            baseline.print_table(self.options, self.options.baseline, self._new_location, sampler.STATES_COMPARED)
-        if "million" in self.options.only and self.options.selects("million"):
-            self._progress("Million")
-            million.print_table(self.options, self._new_location)
-        if ("tags" in self.options.only or self.options.quick) and self.options.selects("tags"):
-            self._tags()
+        if self.options.selects("execute"):
+            self._execute()
+        if self.options.selects("open"):
+            self._open()
+        if self.url and self.options.selects("gaps"):
+            self._gaps()
 
     def _rates(self, kind: str, samples: Sequence[Any]) -> None:
         rows = []
-        for part, label, workload in WORKLOADS:
-            if not self.options.selects(part) or (part not in WEBHOOK_PARTS and samples is not SMALL_EVENTS):
+        for case, label, workload in WORKLOADS:
+            if not self.options.selects(case) or (case not in WEBHOOK_CASES and samples is not SMALL_EVENTS):
                 continue
             self._progress(f"{label} ({kind})")
-            systems = [system for system in self.systems if part not in MISSING_PARTS[system]]
+            systems = [system for system in self.systems if case not in MISSING_CASES[system]]
             with ExitStack() as stack:
                 cases = {}
                 for system in systems:
@@ -122,28 +99,28 @@ class Comparison:
                 rates = self._measure(cases)
             row = self._row(label, rates, ",.0f")
             if samples is SMALL_EVENTS:
-                self.rates[part] = rates
+                self.rates[case] = rates
             rows.append(row)
         if rows:
             size = mean(len(msgspec.json.encode(sample)) for sample in samples)
             self._print(
-                f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.",
+                f"Throughput in events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.",
                 rows,
             )
 
     def _follow(self) -> None:
-        row = self._delays(f"About {FOLLOWED_PER_SECOND} events a second", "follower")
-        self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
+        row = self._latency_row(f"About {FOLLOWED_PER_SECOND} events a second", "follower")
+        self._print("Latency in ms from calling `append` to a follower in another process. Lower is better.", [row])
 
     def _latency(self) -> None:
         rows = [
-            self._delays("To the start of its effect", "consumer"),
-            self._delays("To the commit of its read model", "read model"),
+            self._latency_row("To the start of its effect", "consumer"),
+            self._latency_row("To the commit of its read model", "read model"),
         ]
-        self._print("Milliseconds from the start of a command, which another process handles. Lower is better.", rows)
+        self._print("Latency in ms from the start of a command until another process reacts. Lower is better.", rows)
 
-    def _delays(self, label: str, role: latencies.Role) -> list[str]:
-        self._progress(f"Delay of a {role}")
+    def _latency_row(self, label: str, role: latencies.Role) -> list[str]:
+        self._progress(f"Latency of a {role}")
         systems = self.systems if self.url else ["journal"]  # `eventsourcing` has no subscriptions on SQLite.
         pause_seconds = 1 / FOLLOWED_PER_SECOND / len(systems)
         with ExitStack() as stack:
@@ -164,58 +141,7 @@ class Comparison:
             rows.append([system, ", ".join(map(str, seen)), str(skipped)])
         measure.print_table(
             f"Events seen by a reader that pages by position, while {gaps.WRITERS} writers append {count:,}.",
-            ["System", "Seen in each round", "Skipped in all"],
-            rows,
-        )
-
-    def _history(self) -> None:
-        self._progress("History")
-        few, many = (2, 20) if self.options.quick else (20, 200)
-        with ExitStack() as stack:
-            cases = {}
-            for count in (few, many):
-                opened = stack.enter_context(journal.open(self._new_location(stack)))
-                history.compact_streams(opened, count)
-                cases[count] = partial(history.request_ms, opened)
-            times = measure.in_rounds(cases, self.options.rounds)
-        rows = [["Compacted streams", *measure.growth(times[few], times[many])]]
-        measure.print_table(
-            "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
-            ["History", f"After {few}", f"After {many}", measure.RATIO_COLUMN],
-            rows,
-        )
-
-    def _idle(self) -> None:
-        self._progress("Idle")
-        few, many = (10, 100) if self.options.quick else (10, 4_000)
-        with ExitStack() as stack:
-            cases = {}
-            for count in (few, many):
-                opened = stack.enter_context(journal.open(self._new_location(stack)))
-                cases[count] = history.idle_recovery(opened, count)
-            times = measure.in_rounds(cases, self.options.rounds)
-        measure.print_table(
-            "Milliseconds for a `recover` with nothing to do, from the cursor that the last one returned. "
-            "Lower is better.",
-            ["History", f"After {few}", f"After {many:,}", measure.RATIO_COLUMN],
-            [["Effects", *measure.growth(times[few], times[many])]],
-        )
-
-    def _types(self) -> None:
-        self._progress("Types")
-        few, many = 2, 60
-        rows = []
-        for label, declare in decoding.KINDS.items():
-            with ExitStack() as stack:
-                cases = {
-                    count: stack.enter_context(decoding.reading(self._new_location(stack), declare, count))
-                    for count in (few, many)
-                }
-                times = measure.in_rounds(cases, self.options.rounds)
-            rows.append([label, *measure.growth(times[few], times[many])])
-        measure.print_table(
-            "Microseconds of CPU time to read an event, by the number of declared types. Lower is better.",
-            ["Types", f"With {few}", f"With {many}", measure.RATIO_COLUMN],
+            ["System", "Seen in each round", "Total missed"],
             rows,
         )
 
@@ -230,12 +156,6 @@ class Comparison:
             ["Request", "`load`, `find`, `append`", "`execute`", measure.RATIO_COLUMN],
             [["Check a balance and store an event", *measure.growth(times["loop"], times["execute"])]],
         )
-
-    def _tags(self) -> None:
-        self._progress("Tags")
-        peer_url = self.url if wins.DEFAULT in self.systems else ""
-        tags.print_reads(self.options, self._new_location, peer_url=peer_url)
-        tags.print_appends(self.options, self._new_location)
 
     def _open(self) -> None:
         rows = []
@@ -252,12 +172,7 @@ class Comparison:
         )
 
     def _new_location(self, stack: ExitStack) -> str:
-        if not self.url:
-            return stack.enter_context(tempfile.TemporaryDirectory(dir=self.options.disk))
-        schema = f"run_{secrets.token_hex(4)}"
-        sql(self.url, f"CREATE SCHEMA {schema}")
-        stack.callback(sql, self.url, f"DROP SCHEMA {schema} CASCADE")
-        return with_schema(self.url, schema)
+        return Backend(self.options, self.url).new_location(stack)
 
     def _measure(self, cases: Mapping[str, Round], *, repeats: int = 1) -> dict[str, list[float]]:
         if not self.options.quick:
@@ -289,8 +204,7 @@ def _fill(system: str, location: str, count: int) -> None:
         for stored in range(0, count, len(SMALL_EVENTS)):
             store.append(f"stream-{stored}", SMALL_EVENTS, 0)
         store.append("last", SMALL_EVENTS[: workloads.STREAM_EVENTS], 0)
-    if location.startswith("postgresql:"):
-        sql(location, "VACUUM ANALYZE")  # Otherwise autovacuum may run during the measurement.
+    vacuum(location)
 
 
 def _open_ms(system: str, location: str) -> float:

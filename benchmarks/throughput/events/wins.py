@@ -11,7 +11,7 @@ Rates = Mapping[str, Sequence[float]]
 DEFAULT = "eventsourcing"
 FUNCTIONS = "eventsourcing with functions"
 SECTIONS = ("Local files", "PostgreSQL", "PostgreSQL with a delay of 2 ms")
-COUNTED_PARTS = (
+COUNTED_CASES = (
     "append",
     "threads",
     "batch",
@@ -26,8 +26,8 @@ COUNTED_PARTS = (
 
 
 def print_wins(sections: Mapping[str, Mapping[str, Rates]]) -> None:
-    """Count the rows in which the journal is faster, if all were measured. Pass the rates by section and part."""
-    rows = [sections.get(section, {}).get(part, {}) for section in SECTIONS for part in COUNTED_PARTS]
+    """Count the rows in which the journal is faster, if all were measured. Pass the rates by section and case."""
+    rows = [sections.get(section, {}).get(case, {}) for section in SECTIONS for case in COUNTED_CASES]
     if not all(DEFAULT in rates for rates in rows):
         return
     default = sum(_beats(rates, rates[DEFAULT]) for rates in rows)
@@ -35,8 +35,8 @@ def print_wins(sections: Mapping[str, Mapping[str, Rates]]) -> None:
     faster = sum(_beats(rates, _faster(rates)) for rates in rows)
     print("\n## Rows won")
     measure.print_table(
-        f"The rows in which the journal has the higher median rate, of the chart's {len(rows)} without the command. "
-        "Local files have one setting, which counts for each.",
+        f"How often the journal has the higher median throughput in the chart's {len(rows)} comparisons other than "
+        "the command. On SQLite, eventsourcing has only one setting, which counts in all three rows.",
         ["Setting of eventsourcing", "Rows won"],
         [
             ["Default", str(default)],

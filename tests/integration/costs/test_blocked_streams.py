@@ -1,4 +1,4 @@
-"""The work of a consumer behind waiting events. The suite `blocked` of the benchmarks measures time and memory."""
+"""The work of a consumer behind waiting events. The benchmark `scale.blocked` measures time and memory."""
 
 import sys
 import threading

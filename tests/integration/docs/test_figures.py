@@ -23,8 +23,8 @@ def table(path: str, caption: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in found[0].splitlines()[2:]]
 
 
-def saved(suite: str, caption: str) -> list[list[str]]:
-    return table(f"benchmarks/results/{suite}.md", caption)
+def saved(part: str, caption: str) -> list[list[str]]:
+    return table(f"benchmarks/results/{part}.md", caption)
 
 
 def figure(cell: str) -> str:
@@ -33,8 +33,8 @@ def figure(cell: str) -> str:
     return two_digits(float(number.replace(",", "")))
 
 
-def measured_version(*suites: str) -> str:
-    results = [read(f"benchmarks/results/{suite}.md") for suite in suites]
+def measured_version(*parts: str) -> str:
+    results = [read(f"benchmarks/results/{part}.md") for part in parts]
     [version] = {text.split("Measured with version ")[1].split()[0] for text in results}
     return version
 
@@ -102,13 +102,13 @@ def test_every_ratio_with_equal_work_is_quoted() -> None:
 
 
 def test_price_of_a_mirror_matches() -> None:
-    alone, shared = (row[-1].split("**")[1] for row in saved("overview", "The price of a mirror"))
+    alone, shared = (row[-1].split("**")[1] for row in saved("overview", "of a mirror"))
 
     assert f"took {alone} times as long for one caller, and {shared} times" in prose(COMPARISON)
 
 
 def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
-    alone, shared = (float(figure(row[-1])) for row in saved("throughput/mirror", "The price of a mirror"))
+    alone, shared = (float(figure(row[-1])) for row in saved("throughput/mirror", "of a mirror"))
 
     assert f"five seconds for each case gave {alone} and {shared}." in prose(COMPARISON)
 

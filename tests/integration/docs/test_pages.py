@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from benchmarks.__main__ import SUITES
+from benchmarks.__main__ import PARTS, SUITES
 from tests.integration.docs import pages
 from tests.integration.docs.pages import PAGES, ROOT, read_blocks, wide_lines
 
@@ -92,9 +92,9 @@ def test_pages_use_only_backtick_fences() -> None:
 def test_referenced_paths_exist(page: pathlib.Path) -> None:
     text = page.read_text(encoding="utf-8")
     named = re.findall(r"`((?:journal|recovery|tests|benchmarks|docs)/[\w/.\-]*)(?:::(\w+))?`", text)
-    scripts = re.findall(r"python -m benchmarks (\w+)", text)
+    scripts = re.findall(r"python -m benchmarks ([\w.]+)", text)
     missing = [path for path, _ in named if not (ROOT / path).exists()]
-    missing += [script for script in scripts if script not in SUITES]
+    missing += [script for script in scripts if script not in (*SUITES, *PARTS)]
     missing += [link for link in re.findall(r"\]\(([\w/.\-]+)[#)]", text) if not (page.parent / link).exists()]
     missing += [
         f"{path}::{test}"
