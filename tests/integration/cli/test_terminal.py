@@ -167,7 +167,7 @@ def unsettled(path: Path) -> Path:
 
 @pytest.mark.parametrize(
     "option, status, message",
-    [("--unfinished", 1, "interrupted: The effect may"), ("--uncertain", None, "uncertain: The effect may")],
+    [("--unfinished", 1, "interrupted: The effect may"), ("--uncertain", None, "uncertain: Check with")],
 )
 def test_effects_prints_a_hint_without_json(
     terminal: Terminal, unsettled: Path, option: str, status: int | None, message: str

@@ -380,7 +380,7 @@ def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(pag
         with tenants.running(retry=EAGER):
             tenants.wait_for(blocked=1_000, deferred=1_002)
             page.goto(str(client.base_url))
-            expect(page.locator("#attention")).to_contain_text("1,000 streams, and 1,002 events in all")
+            expect(page.locator("#attention")).to_contain_text("1,000 streams, 1,002 events")
 
             page.goto(f"{client.base_url}streams?prefix=an")
             page.get_by_role("link", name="ann").click()
