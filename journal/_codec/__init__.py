@@ -1,1 +1,4 @@
-"""Encoding of keys and application values."""
+"""Encoding of keys and application values.
+
+This package does no I/O.
+"""

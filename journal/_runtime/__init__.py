@@ -6,4 +6,6 @@
 `logs` writes the log lines. After a restore, `old_logs` reads them, and `lost_effects` finds those of each effect.
 
 Everything that records or logs an outcome is imported before the journal opens, because a later import can fail.
+
+This package may do I/O.
 """

@@ -7,11 +7,13 @@ shadowing                detects an application's module that is also called `re
 sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
 tracing                  the interface through which a tracing library follows an event
-variables                sets a context variable for a block
 contexts                 context managers that leave an application's exception unchanged
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
 exports                  shows public names under the module from which programs import them
 databases                one interface to the transactions of each database library
 django_connections       distinguishes the Django connections of a caller from those of the library
+
+`locks`, `files`, `processes`, `system`, `shadowing`, `databases` and `django_connections` may do I/O, and only packages
+that may do I/O themselves can import them. Any package can use the other modules.
 """

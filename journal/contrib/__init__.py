@@ -1,1 +1,4 @@
-"""Integrations with other libraries. Each module needs its own extra."""
+"""Integrations with other libraries. Each module needs its own extra.
+
+This package may do I/O.
+"""
