@@ -70,9 +70,14 @@ def build_parser() -> argparse.ArgumentParser:
     command = workload("soak", soak.run, "lmdb")
     command.add_argument("--seconds", type=float, default=600)
 
-    for name, run in [("deliveries", deliveries.run), ("pruning", pruning.run), ("maintenance", maintenance.run)]:
-        command = workload(name, run, "lmdb")
-        command.add_argument("--kills", type=int, default=100)
+    command = workload("deliveries", deliveries.run, "lmdb")
+    command.add_argument("--kills", type=int, default=100)
+
+    command = workload("pruning", pruning.run, "lmdb")
+    command.add_argument("--kills", type=int, default=100)
+
+    command = workload("maintenance", maintenance.run, "lmdb")
+    command.add_argument("--kills", type=int, default=100)
     return parser
 
 
