@@ -29,7 +29,7 @@ ADVICE: Final = {
     "The next call with this key repeats it if that is still safe. "
     "If no call will follow, check the provider and resolve the effect.",
     "not-performed": "An operator has recorded that the effect did not happen. The next call with this key runs it.",
-    "refused": "The failure is permanent. If you have fixed the cause, you can let the effect run again.",
+    "failed-permanently": "The failure is permanent. If you have fixed the cause, you can let the effect run again.",
     "handled": "The effect failed permanently, and on_permanent_failure has replaced the rest of its event. "
     "That is final, and the effect is never sent again.",
     "handler-pending": "The effect failed permanently, but that could not be recorded as handled yet. "
@@ -41,7 +41,7 @@ ADVICE: Final = {
     "The failure becomes final only if the lookup raises NotPerformed after the grace period.",
     "uncertain-after-refusal": "A retry failed permanently, and no lookup has ruled out an earlier success. "
     "Check the provider, and resolve the effect. If you record that it did not happen, it can run again.",
-    "refused-in-doubt": "A retry failed permanently, but an earlier attempt may have succeeded. "
+    "failed-permanently-in-doubt": "A retry failed permanently, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
     "found-after-refusal": "An attempt failed permanently, but the lookup found a result. "
     "Check whether that is the success of an earlier or later attempt, or the failed attempt itself.",
@@ -62,7 +62,7 @@ ADVICE: Final = {
 GONE_ADVICE: Final = "Its event was deleted or erased, so its consumer will never run it for that event."
 """Replaces the advice for a failed effect, which would promise a repeat."""
 
-UNHANDLED_STATES: Final = ("refused", "refused-in-doubt", "compensation-failed")
+UNHANDLED_STATES: Final = ("failed-permanently", "failed-permanently-in-doubt", "compensation-failed")
 """The states of the permanent failures that an operator can resend."""
 
 _BY_PHASE: Final = {"intent": "started", "released": "interrupted"}
@@ -89,10 +89,10 @@ def state_of(effect: EffectDetail) -> str:
     state = recorded_state(asdict(record), is_found=effect.is_found)
     if state == "started":
         return "running" if effect.worker else "interrupted"
-    if state in ("failed", "refused") and effect.may_have_happened:
+    if state in ("failed", "failed-permanently") and effect.may_have_happened:
         return f"{state}-in-doubt"
     if state == "compensation-failed" and effect.may_have_happened:  # It must not be resent without a check.
-        return "refused-in-doubt"
+        return "failed-permanently-in-doubt"
     return state
 
 
@@ -109,7 +109,7 @@ def recorded_state(fields: Mapping[str, Any], *, is_found: bool = False) -> str:
     if phase == "uncertain" and has_result:
         return "found-after-restore" if fields["reason"] == "found-after-restore" else "found-after-refusal"
     if (phase, fields["via"], fields["reason"]) == ("failed", "run", records.PERMANENT):
-        return "refused"
+        return "failed-permanently"
     return _BY_REASON.get((phase, fields["reason"])) or _BY_PHASE.get(phase, phase)
 
 

@@ -37,7 +37,7 @@ def test_refused_payment_is_on_the_overview_of_thirty_consumers(
         expect(refusals).to_be_in_viewport()
         expect(refusals).to_contain_text("AccountClosedError: ann")
         refusals.get_by_role("link", name='"pay"').click()
-        expect(page.locator("#heading .badge")).to_have_text("refused")
+        expect(page.locator("#heading .badge")).to_have_text("failed-permanently")
 
         page.locator("#navigation").get_by_role("link", name="Effects").click()
         page.get_by_role("link", name="Permanent failures 1").click()
