@@ -121,7 +121,7 @@ def test_long_lists_are_shortened_unless_full(invoices: Invoices, command: Comma
 
 @pytest.mark.postgres
 @pytest.mark.slow
-def test_status_names_the_process_of_a_running_call(postgres_url: str) -> None:
+def test_status_names_the_process_of_a_running_effect(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
         output = j.run_effect("charge", lambda: run("status", postgres_url).stdout)
 

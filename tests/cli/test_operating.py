@@ -67,7 +67,7 @@ def test_effect_is_selected_by_its_event_unless_that_has_several(invoices: Invoi
     assert invoices.admin.attention() == []
 
 
-def test_answer_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
+def test_resolution_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
     invoices: Invoices, command: Command
 ) -> None:
     invoices.fail("in-1", "in-2")

@@ -1,4 +1,4 @@
-"""What an operator sees and can do if a retry is refused after an attempt that may have happened."""
+"""What an operator sees and can do if a retry fails permanently after an attempt that may have happened."""
 
 import shlex
 from contextlib import closing
@@ -28,7 +28,7 @@ def test_true_decline_needs_no_operator(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("option, requests, shipped", [("--as-found", 2, 1), ("--not-performed", 3, 0)])
-def test_printed_answer_settles_a_result_that_was_found_after_a_refusal(
+def test_printed_resolution_settles_a_result_that_was_found_after_a_permanent_failure(
     tmp_path: Path, option: str, requests: int, shipped: int
 ) -> None:
     shop = RefusedShop(tmp_path, found="charge-1")
@@ -45,7 +45,7 @@ def test_printed_answer_settles_a_result_that_was_found_after_a_refusal(
         assert (shop.admin.attention(), shop.requests, shop.shipped) == ([], requests, shipped)
 
 
-def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Path) -> None:
+def test_bulk_resolution_skips_a_result_that_was_found_after_a_permanent_failure(tmp_path: Path) -> None:
     shop = RefusedShop(tmp_path, found="declined-1")
     with closing(shop):
         shop.work_until_looked_up()
@@ -59,7 +59,7 @@ def test_bulk_answer_skips_a_result_that_was_found_after_a_refusal(tmp_path: Pat
         assert shop.admin.attention() == [effect]
 
 
-def test_success_behind_a_final_refusal_can_be_recorded(tmp_path: Path) -> None:
+def test_success_behind_a_permanent_failure_can_be_recorded(tmp_path: Path) -> None:
     shop = RefusedShop(tmp_path, found=None, has_lookup=False)
     with closing(shop):
         shop.work_until_looked_up()

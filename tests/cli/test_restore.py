@@ -195,7 +195,7 @@ def lost_resolutions() -> list[str]:
     return [line["outcome"] for line in lines if line.get("lost") == "answer"]
 
 
-def test_answer_whose_retry_has_paid_is_not_listed(live: Journal) -> None:
+def test_resolution_whose_retry_has_paid_is_not_listed(live: Journal) -> None:
     live.backup("copy")
     attempt_payout(live, TimeoutError())
     deny_payout(live)
@@ -222,7 +222,7 @@ def test_resend_is_listed_only_if_it_is_still_owed(live: Journal, error: Excepti
     assert bool(lost_resolutions()) == is_listed
 
 
-def test_answer_is_listed_until_it_is_repeated(live: Journal) -> None:
+def test_resolution_is_listed_until_it_is_repeated(live: Journal) -> None:
     live.backup("copy")
     attempt_payout(live, TimeoutError())
     deny_payout(live)
@@ -236,7 +236,7 @@ def test_answer_is_listed_until_it_is_repeated(live: Journal) -> None:
     assert lost_resolutions() == []
 
 
-def test_answer_is_not_listed_after_an_attempt_since_the_restore(live: Journal) -> None:
+def test_resolution_is_not_listed_after_an_attempt_since_the_restore(live: Journal) -> None:
     live.backup("copy")
     attempt_payout(live, TimeoutError())
     deny_payout(live)
@@ -248,7 +248,7 @@ def test_answer_is_not_listed_after_an_attempt_since_the_restore(live: Journal) 
     assert lost_resolutions() == []
 
 
-def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Journal) -> None:
+def test_status_says_that_a_failed_effect_has_succeeded_after_the_backup(live: Journal) -> None:
     attempt_payout(live, PermissionError())
     live.backup("copy")
     deny_payout(live, resend=True)
@@ -262,7 +262,7 @@ def test_status_says_that_a_refused_call_has_succeeded_after_the_backup(live: Jo
 
 @pytest.mark.parametrize("command", ["resolve", "retry"])
 @pytest.mark.parametrize("progress", ["queued", "half done", "done"])
-def test_listed_resend_of_a_refusal_pays_once(live: Journal, command: str, progress: str) -> None:
+def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: str, progress: str) -> None:
     def pay() -> None:
         calls.append("pay")
         if len(calls) == 1:
@@ -481,7 +481,7 @@ def test_dry_run_has_totals_and_ignores_the_jump_of_an_earlier_restore() -> None
     assert "1 effect, 1 event. Warnings about the logs: 0." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
 
 
-def test_status_lists_the_effects_that_were_not_redone(live: Journal) -> None:
+def test_status_lists_the_effects_that_are_missing_since_the_restore(live: Journal) -> None:
     live.backup("copy")
     keys = {
         f'["charge",{order}]': live.run_effect(("charge", order), lambda: journal.current_attempt().idempotency_key)

@@ -1,4 +1,4 @@
-"""What the commands and the logs show while an effect waits, runs again, or was refused."""
+"""What the commands and the logs show while an effect waits, runs again, or has failed permanently."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -99,7 +99,7 @@ def test_effect_without_a_lookup_is_not_shown_as_reconciled(tmp_path: Path, comm
     assert "reconcile" not in output
 
 
-def test_answer_warns_that_another_event_can_send_the_effect(new_journal_location: Callable[[], str]) -> None:
+def test_resolution_warns_that_another_event_can_send_the_effect(new_journal_location: Callable[[], str]) -> None:
     location, sent = new_journal_location(), []
 
     def intents(event: Committed) -> Iterator[Intent]:
@@ -122,7 +122,7 @@ def test_answer_warns_that_another_event_can_send_the_effect(new_journal_locatio
     assert sent == ["second"]
 
 
-def test_status_gives_no_all_clear_after_a_refusal_and_lists_that_consumer_first(tmp_path: Path) -> None:
+def test_status_gives_no_all_clear_after_a_permanent_failure_and_lists_that_consumer_first(tmp_path: Path) -> None:
     with journal.open(tmp_path) as j:
         Payouts(j).refuse("ann")
         for number in range(10):

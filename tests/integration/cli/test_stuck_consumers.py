@@ -130,7 +130,7 @@ def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts, terminal: T
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
 
 
-def test_hung_call_names_its_process_and_is_resolved_after_a_restart(receipts: Receipts, terminal: Terminal) -> None:
+def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order("ann")
     with receipts.hanging() as pid:
         output = terminal.status(receipts, 1)
@@ -314,7 +314,7 @@ def test_event_whose_intents_has_raised_for_a_week_is_skipped(tmp_path: Path, te
             terminal.execute(["status", j.path], 0)
 
 
-def test_one_of_a_thousand_blocked_streams_is_answered_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:
+def test_one_of_a_thousand_blocked_streams_is_resolved_and_one_is_resent(tmp_path: Path, terminal: Terminal) -> None:
     def status(*options: str, exit_code: int) -> str:
         return terminal.execute(["status", str(tmp_path), *options], exit_code)
 

@@ -91,7 +91,7 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
 
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize("store", ["lmdb", "postgres"])
-def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str) -> None:
+def test_declined_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str) -> None:
     location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
     with journal.open(location) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
@@ -115,7 +115,7 @@ def test_refused_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest
 
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize("store", ["lmdb", "postgres"])
-def test_refusals_are_dismissed_and_resent_alone_and_as_a_group(
+def test_permanent_failures_are_dismissed_and_resent_alone_and_as_a_group(
     page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str
 ) -> None:
     location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
@@ -169,7 +169,7 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
         assert registry.get_sample_value("journal_consumer_refused_calls", {"path": j.path, "cursor": "payouts"}) == 0
 
 
-def test_old_page_neither_dismisses_an_answered_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
+def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
         event = payouts.refuse("ann")
@@ -216,7 +216,7 @@ def test_event_that_cannot_be_decoded_is_skipped(page: Page, tmp_path: Path) -> 
 
 
 @pytest.mark.needs("chromium")
-def test_hung_call_names_its_process_and_is_resolved_after_a_restart(page: Page, tmp_path: Path) -> None:
+def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order("ann")
     with receipts.hanging() as pid, journal.open(tmp_path) as j, stuck_consumer(page, j):
@@ -329,7 +329,7 @@ def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("chromium")
-def test_overview_reports_a_run_of_refusals_and_an_old_skip(page: Page, tmp_path: Path) -> None:
+def test_overview_reports_a_run_of_permanent_failures_and_an_old_skip(page: Page, tmp_path: Path) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         refuse = Stub(PermissionError("403"))
         return [journal.Intent(event.effect_key("mail"), refuse, idempotent=False, permanent=(PermissionError,))]
@@ -370,7 +370,7 @@ def test_consumer_is_paused_and_resumed(page: Page, tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("chromium")
-def test_one_of_a_thousand_blocked_streams_is_answered_and_another_is_resent(page: Page, tmp_path: Path) -> None:
+def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(page: Page, tmp_path: Path) -> None:
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         tenants.block(998)

@@ -23,7 +23,7 @@ def add_healthy_consumers(j: journal.Journal, count: int) -> None:
 
 
 @pytest.mark.needs("chromium")
-def test_refused_payment_is_on_the_overview_of_thirty_consumers(
+def test_declined_payment_is_on_the_overview_of_thirty_consumers(
     page: Page, new_journal_location: Callable[[], str]
 ) -> None:
     with journal.open(new_journal_location()) as j, mounted(j) as client:

@@ -1,4 +1,4 @@
-"""The pages of an effect whose retry was refused after an attempt that may have happened."""
+"""The pages of an effect whose retry failed permanently after an attempt that may have happened."""
 
 from contextlib import closing
 from pathlib import Path
@@ -20,7 +20,7 @@ CHARGE = 'effect?key="charge"'
         (None, False, "retry failed permanently, but an earlier attempt may have succeeded"),
     ],
 )
-def test_page_explains_a_refusal(tmp_path: Path, found: str | None, has_lookup: bool, notice: str) -> None:
+def test_page_explains_a_permanent_failure(tmp_path: Path, found: str | None, has_lookup: bool, notice: str) -> None:
     shop = RefusedShop(tmp_path, found=found, has_lookup=has_lookup)
     with closing(shop), mounted(shop.j, allow_writes=True) as client:
         shop.work_until_looked_up()
@@ -33,7 +33,7 @@ def test_page_explains_a_refusal(tmp_path: Path, found: str | None, has_lookup: 
 
 
 @pytest.mark.needs("chromium")
-def test_result_that_was_found_after_a_refusal_is_accepted_alone(page: Page, tmp_path: Path) -> None:
+def test_result_that_was_found_after_a_permanent_failure_is_accepted_alone(page: Page, tmp_path: Path) -> None:
     shop = RefusedShop(tmp_path, found="charge-1")
     with closing(shop), mounted(shop.j, allow_writes=True) as client:
         shop.work_until_looked_up()

@@ -1,4 +1,4 @@
-"""The command line and the pages say whether an answer sends an effect, and that is what happens."""
+"""The command line and the pages say whether a resolution sends an effect, and that is what happens."""
 
 import html
 import json
@@ -37,7 +37,7 @@ SENT_BY_CONSUMER = {
     "dismissed": set(),
     "gone": set(),
 }
-"""For each state of an event, the answers after which its effect is sent."""
+"""For each state of an event, the resolutions after which its effect is sent."""
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.slow(nightly=True))])
@@ -139,7 +139,7 @@ def test_later_events_are_shown_before_a_resend(location: Path | str) -> None:
     assert "such as a cancellation" in run(*group, *ANSWERS["resend"]).stderr
 
 
-def test_answer_for_a_failed_retry_counts_those_that_wait(location: Path | str) -> None:
+def test_resolution_for_a_failed_retry_counts_those_that_wait(location: Path | str) -> None:
     with journal.open(location) as j:
         key = Payouts(j).fail_retries("ann", "bob", "cy").effect_key("pay")
 
