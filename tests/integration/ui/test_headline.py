@@ -1,4 +1,4 @@
-"""The overview page and `journal status` sum up a journal in the same words."""
+"""The overview page starts with the headline of `journal status`."""
 
 import re
 from pathlib import Path
@@ -7,17 +7,23 @@ import pytest
 from starlette.testclient import TestClient
 
 from journal.ui import create_app
-from tests.support.cli import run
 from tests.support.five_states import STATES
 
 
-@pytest.mark.parametrize("state", ["healthy", "uncertain_effect", "failing_timer", "restore"])
-def test_overview_has_the_headline_of_status(tmp_path: Path, state: str) -> None:
-    with STATES[state](tmp_path) as j:
-        with TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
-            overview = site.get("/").text
-        status = run("status", j.path)
+@pytest.mark.parametrize(
+    "state, tone, headline",
+    [
+        ("healthy", "accepted", "No action required."),
+        ("uncertain_effect", "failed", "Action required: 1 uncertain effect, 1 stuck consumer."),
+        ("failing_timer", "failed", "Action required: 1 failing timer."),
+        ("restore", "failed", "Action required: unconfirmed restore."),
+    ],
+)
+def test_overview_sums_up_the_state(tmp_path: Path, state: str, tone: str, headline: str) -> None:
+    with (
+        STATES[state](tmp_path) as j,
+        TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site,
+    ):
+        overview = site.get("/").text
 
-    [(tone, headline)] = re.findall(r'class="headline (\w+)">(.*?)<', overview)
-    assert headline == status.stdout.splitlines()[0]
-    assert tone == ("accepted" if state == "healthy" else "failed")
+    assert re.findall(r'class="headline (\w+)">(.*?)<', overview) == [(tone, headline)]

@@ -39,7 +39,7 @@ def test_result_that_was_found_after_a_permanent_failure_is_accepted_alone(page:
         shop.work_until_looked_up()
 
         page.goto(f"{client.base_url}effects")
-        expect(page.locator("td.cause")).to_contain_text('Found "charge-1" after a refusal')
+        expect(page.locator("td.cause")).to_contain_text('Found "charge-1" after a permanent failure')
         expect(page.get_by_role("checkbox")).to_have_count(0)
         page.get_by_role("link", name="charge").click()
         page.get_by_label("Accept the found result").check()
