@@ -173,7 +173,8 @@ def main() -> None:
             browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
         ):
             page.goto(url)
-            bottom = page.locator("#attention").evaluate("node => node.getBoundingClientRect().bottom")
+            # Find and measure in one step. A live update could replace the element in between, and we would get 0.
+            bottom = page.evaluate("document.getElementById('attention').getBoundingClientRect().bottom")
             page.set_viewport_size({"width": 1280, "height": round(bottom) + 20})
             page.screenshot(path=OUTPUT / "ui.png")
         save_effect_form(browser)
