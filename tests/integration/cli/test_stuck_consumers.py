@@ -198,7 +198,7 @@ def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_pa
         ("retry receipts 1 --all --reason=x", 2, "either a position or --all"),
         ("retry receipts --stream=orders --reason=x", 2, "--resend"),
         ("retry receipts --force --reason=x", 2, "--resend"),
-        ("retry receipts --stream=orders --resend --reason=x", 1, "no given-up event"),
+        ("retry receipts --stream=orders --resend --reason=x", 1, "permanently failed event"),
         ("skip receipts --stream=orders --reason=x", 2, "with --dismiss"),
         ("skip receipts 1 --stream=orders --dismiss --reason=x", 2, "either a position"),
         ("skip receipts 1 --dry-run", 2, "needs --stream"),
