@@ -4,8 +4,8 @@
     compaction   drops the old events of a stream, or resets it
     erasure      removes content on request, and keeps the IDs and keys
     forgetting   deletes old events with their IDs and effects, and leaves no tombstones
-    event_holds  collects the reasons why `forgetting` has to keep an event
-    dependents   finds the cursors and effects that still need an event
+    event_holds  has the journal-wide reasons to keep an event; `forgetting` adds those that it reads for each batch
+    dependents   finds the cursors and effects that still need an event; `forgetting` mostly uses `event_holds` instead
     history      reads the records that belong to one effect or event
     deletion     builds the write that deletes a batch
 

@@ -1,4 +1,7 @@
-"""What keeps an old event from being forgotten, and how `ForgottenEvents.kept` words that."""
+"""What keeps an old event from being forgotten, and how `ForgottenEvents.kept` words that.
+
+`forgetting._ForgetBatch._reasons` combines these reasons with those that it reads for each batch.
+"""
 
 from __future__ import annotations
 

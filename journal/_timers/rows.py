@@ -136,7 +136,11 @@ def _row_changes(stream: str, old: list[TimerRow], new: list[TimerRow]) -> RowCh
 
 
 def check_room(stream: str, old: list[TimerRow], new: list[TimerRow]) -> None:
-    """Raise unless a stream's row can take these new timers."""
+    """Raise unless a stream's row can hold `new`, which is all of its timers after a change.
+
+    `old` is only checked for damage. It may lack the timers that the change cancels or replaces, so comparing it with
+    `new` won't tell you whether the row has grown.
+    """
     if is_unreadable(old):
         reason = (
             "the row with its timers, or the row next to it, cannot be read. timers() lists that row's timers as "
