@@ -20,7 +20,8 @@ _ADVICE: Final = {
     "failed": "The effect is tried again when the consumer next runs.",
     "error": "Fix the cause, and restart the consumer if it has ended.",
     "unordered": "Change ordered_by so that it accepts this event, and deploy that.",
-    "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
+    "unresolved": "A running consumer checks the effect again by itself. "
+    "If the effect's reconcile function fails, fix that.",
     "result-rejected": ADVICE["result-rejected"],
     "restored": "It runs at the first retry after the confirmation and the grace period. If reconcile fails, fix that.",
     "in_flight": "Wait for the running attempt of this effect. If it hangs, stop its process.",

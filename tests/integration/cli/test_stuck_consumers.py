@@ -265,7 +265,7 @@ def test_printed_command_resolves_a_result_that_cannot_be_stored(receipts: Recei
 
     output = run_printed_resolve(receipts.location)
 
-    assert "Wait" not in output
+    assert "checks the effect again" not in output
     assert ("Consumer 'fees' is stuck" in output) == has_cursor
     with journal.open(receipts.location) as j:
         assert (j.recover(intents=fees).stopped, charge.count) == (None, 1)
