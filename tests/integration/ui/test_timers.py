@@ -32,3 +32,11 @@ def test_commands_on_the_pages_end_the_alarm(page: Page, new_journal_location: C
         _, *arguments = shlex.split(command.replace("$JOURNAL_URL", location))
         assert run(*arguments).exit_code == 0
     assert run("status", location).exit_code == 0
+
+
+def test_summary_explains_why_no_timer_is_next_when_all_are_failing(new_journal_location: Callable[[], str]) -> None:
+    with failing_timers(new_journal_location(), HOSTILE_NAMES) as j, mounted(j) as client:
+        assert "These timers are blocked" in client.get("").text
+
+        set_expiry(j, "healthy", days=1)
+        assert "These timers are blocked" not in client.get("").text
