@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from journal.admin import Admin
 from tests.integration.ui.support import JARGON, mounted
 from tests.support.refusals import RefusedShop
 
@@ -40,6 +41,9 @@ def test_result_that_was_found_after_a_permanent_failure_is_accepted_alone(page:
 
         page.goto(f"{client.base_url}effects")
         expect(page.locator("td.cause")).to_contain_text('Found "charge-1" after a permanent failure')
+        (effect,) = Admin(shop.j).attention()
+        expect(page.locator("td.cause small")).to_have_text(str(effect.record.error))
+        expect(page.locator("td.cause small")).to_have_css("display", "block")
         expect(page.get_by_role("checkbox")).to_have_count(0)
         page.get_by_role("link", name="charge").click()
         page.get_by_label("Accept the found result").check()
