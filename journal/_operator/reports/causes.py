@@ -19,18 +19,27 @@ _CODE: Final = re.compile(
 )
 """A status or error code. It may be all that distinguishes an expired API key from a declined card."""
 
+_UNCONFIRMED: Final = "A retry failed permanently, and a lookup has yet to rule out an earlier success"
+_FOUND: Final = "An attempt failed permanently, but the lookup found a result"
+_ERASED: Final = "the provider's error was erased"
+_HASHED_AS: Final = {
+    _UNCONFIRMED: "A retry was refused, and a lookup has yet to rule out an earlier success",
+    _FOUND: "An attempt was refused, but the lookup found a result",
+    _ERASED: "the refusal was erased",
+}
+"""The original text of each cause that has been reworded. Hashing it keeps group IDs the same across releases."""
+
 
 def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool) -> str | None:
     """Return why an effect is in its state, or `None` if it is running or has succeeded by itself."""
     entry = state.record
     if entry.phase is INTENT and is_running:
         return None
-    # `effect_group` hashes these texts. Rewording one would change the IDs of its groups.
-    failure = entry.error or "the refusal was erased"
+    failure = entry.error or _ERASED
     if is_unconfirmed_failure(entry):
-        return f"A retry was refused, and a lookup has yet to rule out an earlier success: {failure}"
+        return f"{_UNCONFIRMED}: {failure}"
     if is_found_after_refusal(entry):
-        return f"An attempt was refused, but the lookup found a result: {failure}"
+        return f"{_FOUND}: {failure}"
     if entry.error or entry.phase in (ACCEPTED, FAILED) or entry.via is VIA_RESOLVE:
         return entry.error or entry.reason
     # The record that makes an effect uncertain does not repeat the error of the attempt.
@@ -46,6 +55,8 @@ def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
 
 def effect_group(name: str | None, cause: str, own: set[str]) -> str:
     """Return the ID that the effects with one name and one cause share. `own` is as in `mask_varying`."""
+    for shown, original in _HASHED_AS.items():
+        cause = cause.replace(shown, original)
     error_type = re.split(r"\W", cause, maxsplit=1)[0]  # Masking would hide the digits in the name of a type.
     # A number in `own` counts only if something else marks it as a code.
     codes = [code[0] for code in _CODE.finditer(cause) if code["lone"] not in own]

@@ -19,7 +19,7 @@ def read_all(reader: Reader) -> Iterator[LoggedEffectRow]:
 
 
 def read_missing(reader: Reader) -> Iterator[LoggedEffectRow]:
-    """Yield each logged effect that may have happened, and has been neither redone nor acknowledged."""
+    """Yield each logged effect that may have happened, and has been neither recovered nor acknowledged."""
     return (effect for effect in read_all(reader) if effect.is_missing)
 
 

@@ -65,7 +65,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     running = _running_effects(store)
     hung = _hung_effects(running, cursors, now)
     timers = summarize(store, now)
-    # Count again after reading the cursors. A consumer may have redone the missing effects and caught up since the
+    # Count again after reading the cursors. A consumer may have rerun the missing effects and caught up since the
     # first count. We would then see missing effects next to an idle consumer, and raise a false alarm.
     was_any_recovered = missing > 0 and store.count(LOGGED_EFFECTS) < lost
     is_catching_up = was_any_recovered or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))

@@ -42,7 +42,7 @@ def status(
     a problem. So does an enqueued event that has waited five minutes for a process with `validate` or `authorize`, and
     a consumer's event whose retry has failed, or that was resolved but not retried.
 
-    After a restore, it also exits with 1 until each logged effect that may have happened is redone or acknowledged.
+    After a restore, it also exits with 1 while a logged effect that may have happened is missing and unacknowledged.
     While the consumers are catching up you only have to wait, and `--json` has `is_catching_up` set instead of
     `needs_operator`. Its `not_redone` lists all effects that only the old logs name, even failed or acknowledged ones.
 
