@@ -208,7 +208,7 @@ def _check_command(function: object) -> None:
             "Use a module-level function instead of a lambda, partial, closure or bound method."
         )
     if is_coroutine_function(function):
-        raise TypeError(f"command {function.__qualname__} must be a plain def; under asyncio it runs in a thread")
+        raise TypeError(f"command {function.__qualname__} must be a plain def. Under asyncio it runs in a thread.")
     check_not_generator(function, "command")
 
 
@@ -379,7 +379,7 @@ class _CommandAttempt:
         try:
             result = function(Transaction(self), *map(deepcopy, self._call.arguments))
             if result is not None:
-                raise TypeError(f"command {function.__qualname__} must return None; pass its events to tx.append()")
+                raise TypeError(f"command {function.__qualname__} must return None. Pass its events to tx.append().")
         finally:
             self._has_ended = True
 
@@ -642,4 +642,4 @@ class _CommandAttempt:
 
     def _check_running(self) -> None:
         if self._has_ended:
-            raise RuntimeError("the command has ended; use its transaction only before it returns")
+            raise RuntimeError("the command has ended. Use its transaction only before it returns.")

@@ -327,8 +327,8 @@ def encode_operation(schema: Schema, stream: str, op_id: str, data: Any) -> Draf
         if schema.names.is_undeclared_model(type(data)):
             # The error would only show how its fields fit those of the declared classes.
             reason = (
-                f"{type(data).__qualname__} is not one of this journal's event types; "
-                "add it to the events= of open(), or to a reducer's events if those supply the types"
+                f"{type(data).__qualname__} is not one of this journal's event types. "
+                "Add it to the events= of open(), or to a reducer's events if those supply the types"
             )
         raise InvalidOperationError(stream, op_id, reason) from error
     return draft

@@ -147,7 +147,7 @@ class StateReplay:
             return
         # Equal states can have different JSON, because a set has no fixed order.
         if fingerprint(folder.codec.load(json)) != fingerprint(folder.codec.load(self.state.json)):
-            reason = "apply returns another state if it does not get a copy of the previous one; remove copy=False"
+            reason = "apply returns another state if it does not get a copy of the previous one. Remove copy=False"
             raise invalid_operation(ref, reason)
 
     def _decode(self, envelope: Committed) -> Any:

@@ -133,7 +133,7 @@ def _check_reducers(state: Reducer | Sequence[Reducer] | None) -> list[Reducer]:
             raise TypeError(f"state must be a journal.Reducer or a list of them, not {type(reducer).__name__}")
         _check_reducer_functions(reducer, is_async=False)
         if reducer.prefix in by_prefix:
-            raise ValueError(f"two reducers have the prefix {reducer.prefix!r}; give each its own prefix=")
+            raise ValueError(f"two reducers have the prefix {reducer.prefix!r}. Give each its own prefix=")
         by_prefix[reducer.prefix] = reducer
     return list(by_prefix.values())
 
@@ -216,7 +216,7 @@ class Hooks:
             check_function(authorize, "authorize", ("actor", "event", "state"))
         self.schema = Schema(codec, events, _check_upcasts(upcast), redact)
         if None in self.schema.upcasts and self.schema.type_codec.type is Any:
-            raise TypeError("upcast[None] would also convert new events; declare their tagged types with events=")
+            raise TypeError("upcast[None] would also convert new events. Declare their tagged types with events=")
         self.aggregates: list[Aggregate] = []
         for reducer in sorted(reducers, key=lambda each: len(each.prefix), reverse=True):
             classes = self.schema.names.check_classes(reducer.events, "Reducer: events")
@@ -248,7 +248,7 @@ class Hooks:
         """Return the error for a new event of such a stream."""
         prefixes = sorted(each.reducer.prefix for each in self.aggregates)
         reason = (
-            f"the stream has no reducer, because it starts with none of {prefixes}; name it with Reducer.stream(), "
+            f"the stream has no reducer, because it starts with none of {prefixes}. Name it with Reducer.stream(), "
             "or pass events= to open to allow streams without a reducer"
         )
         return InvalidOperationError(stream, op_id, reason)

@@ -44,7 +44,8 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
             _note_row(error, number)
             raise
         except (msgspec.ValidationError, TypeError, ValueError) as error:
-            raise ValueError(f"cannot import row {number}: {error}. Correct it and repeat the import.") from error
+            problem = str(error).removesuffix(".")
+            raise ValueError(f"cannot import row {number}: {problem}. Correct it and repeat the import.") from error
         if (event.stream, event.op_id) in batch or len(batch) >= PAGE_RECORDS or batch_bytes >= PAGE_BYTES_MAX:
             new_count += yield from _commit(ctx, hooks, batch, first_number)
             batch, batch_bytes, first_number = {}, 0, number

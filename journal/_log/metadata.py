@@ -66,13 +66,13 @@ def _encode_own(metadata: object) -> bytes:
     for name, text in metadata.items():
         if not isinstance(name, str) or not isinstance(text, str):
             found = f"{type(name).__name__} to {type(text).__name__}"
-            raise TypeError(f"metadata must map str to str, but its item {name!r} maps {found}; use str() or omit it")
+            raise TypeError(f"metadata must map str to str, but its item {name!r} maps {found}. Use str() or omit it.")
         if name != IMPORTED:  # An event that copies the metadata of an imported one still has effects.
             kept[str.__str__(name)] = str.__str__(text)
     try:
         json = msgspec.json.encode(kept)
     except UnicodeEncodeError:
-        raise ValueError("metadata contains a lone surrogate; pass valid Unicode") from None
+        raise ValueError("metadata contains a lone surrogate. Pass valid Unicode.") from None
     if len(json) > METADATA_BYTES_MAX:
         raise ValueError(f"metadata is too large: {len(json)} bytes of JSON, and the limit is {METADATA_BYTES_MAX}")
     return json if kept else b""

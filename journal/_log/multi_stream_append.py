@@ -37,7 +37,7 @@ def _check_expected(expected: Mapping[str, int] | None) -> dict[str, int]:
     if expected is None:
         return {}
     if not isinstance(expected, Mapping):
-        raise TypeError(f"expected must map streams to sequences, as in {{'ann': 3}}; got {type(expected).__name__}")
+        raise TypeError(f"expected must map streams to sequences, as in {{'ann': 3}}. Got {type(expected).__name__}.")
     return {check_stream(name): check_int(sequence, f"expected[{name!r}]", 0) for name, sequence in expected.items()}
 
 
@@ -51,7 +51,7 @@ def _encode(hooks: Hooks, triples: object, actor: str, metadata: bytes) -> list[
         stream = check_stream(stream)
         op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)
         if (stream, op_id) in operations:
-            raise ValueError(f"the ID {op_id!r} appears twice for stream {stream!r}; give each event its own ID")
+            raise ValueError(f"the ID {op_id!r} appears twice for stream {stream!r}. Give each event its own ID.")
         draft = encode_operation(hooks.schema, stream, op_id, value)
         operations[stream, op_id] = NewOperation(
             stream=stream,

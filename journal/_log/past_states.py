@@ -49,7 +49,7 @@ def _check_position(before: int, reader: Reader) -> None:
     if surviving != before - 1:
         raise InvalidCursorError(before, head, surviving)
     if not 0 <= before <= head + 1:
-        problem = f"before={before} is out of range; use a position from 0 to {head + 1}, which includes all events"
+        problem = f"before={before} is out of range. Use a position from 0 to {head + 1}, which includes all events."
         raise InvalidCursorError(before, head, problem=problem)
 
 
@@ -106,5 +106,5 @@ def _events_gone(stream: str, before: int, epoch: Epoch, snapshot: SnapshotRow |
     lowest = epoch.hidden_through + 1
     if epoch.last_dropped and snapshot is not None:
         lowest = snapshot.position + 1
-    problem = f"cannot load stream {stream!r} before position {before}: {cause}; pass before={lowest} or later"
+    problem = f"cannot load stream {stream!r} before position {before}: {cause}. Pass before={lowest} or later."
     return CompactedCursorError(before, lowest, stream, problem)

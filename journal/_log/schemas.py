@@ -128,8 +128,8 @@ class Schema:
         looks_old = None in self.upcasts and None in self._upcast_keys(decode_json(payload))
         if looks_old and self.fingerprint(decoded) != self.fingerprint(operation):
             raise TypeMismatchError(
-                f"{type(operation).__name__} is stored without a name, so upcast[None] would change it; "
-                "declare it as a msgspec.Struct with a tag"
+                f"{type(operation).__name__} is stored without a name, so upcast[None] would change it. "
+                "Declare it as a msgspec.Struct with a tag"
             )
         return decoded
 
@@ -213,8 +213,8 @@ class Schema:
                 if self._is_final(key, value):
                     break
                 raise TypeMismatchError(
-                    f"upcast has a cycle at the stored name {key!r}; "
-                    "return another type, or leave current events unchanged"
+                    f"upcast has a cycle at the stored name {key!r}. "
+                    "Return another type, or leave current events unchanged"
                 )
             if type(value) is dict and CLASS_FIELD in value and key != next(self.names.upcast_keys(value)):
                 value = without_class_name(value)  # The function gets the same JSON whatever else is in the union.

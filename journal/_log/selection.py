@@ -46,7 +46,7 @@ class LogSelection:
         self._backwards = backwards
         check_bool(backwards, "backwards")
         if backwards and stream is None:
-            raise ValueError("backwards=True needs a stream; pass its name as the first argument")
+            raise ValueError("backwards=True needs a stream. Pass its name as the first argument.")
         self._pace = Pace(ctx.monotonic)
         self._may_grow = ctx.store.is_remote and before is None and types is None
         self._store = ctx.store

@@ -121,8 +121,8 @@ def _check_complete(
     if replayed.position == saved.position and len(fingerprints) == 1:
         return (yield from _check_later_events(loader, epoch, replayed, sequence))
     problem = (
-        f"the snapshot of stream {stream!r} differs from a replay of its events; "
-        "if you have changed the reducer or its events, increase the reducer's version"
+        f"the snapshot of stream {stream!r} differs from a replay of its events. "
+        "If you have changed the reducer or its events, increase the reducer's version"
     )
     return Finding("snapshots", saved.position, problem)
 
@@ -182,13 +182,13 @@ class StateLoader:
 
     def __init__(self, hooks: Hooks, stream: str, *, checks_each: bool = False) -> None:
         if not hooks.aggregates:
-            raise TypeError("load needs a reducer; open the journal with state=journal.Reducer(...)")
+            raise TypeError("load needs a reducer. Open the journal with state=journal.Reducer(...).")
         aggregate = hooks.aggregate_of(stream)
         if aggregate is None:
             prefixes = sorted(each.reducer.prefix for each in hooks.aggregates)
             raise ValueError(
-                f"stream {stream!r} has no reducer, because it starts with none of {prefixes}; "
-                "name it with Reducer.stream(), or add its reducer to state="
+                f"stream {stream!r} has no reducer, because it starts with none of {prefixes}. "
+                "Name it with Reducer.stream(), or add its reducer to state="
             )
         self.codec = aggregate.codec
         self._hooks = hooks

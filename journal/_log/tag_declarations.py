@@ -207,7 +207,7 @@ def declare_tags(tags: Iterable[Tag], schema: Schema) -> dict[str, DeclaredTag]:
         if not isinstance(tag, Tag):
             raise TypeError(f"tags must be a list of journal.Tag, but it has a {type(tag).__name__}")
         if tag.name in declared:
-            raise ValueError(f"two tags are named {tag.name!r}; give each its own name")
+            raise ValueError(f"two tags are named {tag.name!r}. Give each its own name.")
         declared[tag.name] = _declare(tag, schema)
     return declared
 

@@ -93,10 +93,10 @@ class _Compaction(msgspec.Struct, frozen=True):
         """Return the stream's epoch, and the position of the last event to drop or 0."""
         epoch, sequence = read_stream(reader, self.stream)
         if self.through and (epoch, sequence) == (FIRST_EPOCH, 0):
-            raise InvalidCompactionError(self.stream, "it does not exist; pass a name from streams()")
+            raise InvalidCompactionError(self.stream, "it does not exist. Pass a name from streams()")
         head = reader.head()
         if not 0 <= self.through <= head:
-            reason = f"position {self.through} is outside the log; pass a position from 0 to {head}"
+            reason = f"position {self.through} is outside the log. Pass a position from 0 to {head}"
             raise InvalidCompactionError(self.stream, reason)
         check_not_lost(reader, self.through, head)
         last = reader.last_operation(self.stream, self.through)
@@ -188,24 +188,24 @@ class _Compaction(msgspec.Struct, frozen=True):
             return
         reducer = aggregate.reducer if aggregate else None
         if len(reducer.prefix if reducer else prefix_of(snapshot)) < len(snapshot.longest_prefix):
-            reason = f"the reducer with the prefix {snapshot.longest_prefix!r} would lose its state; add it to state="
+            reason = f"the reducer with the prefix {snapshot.longest_prefix!r} would lose its state. Add it to state="
             self._reject(reader, reason, 0, "past_state=True")
         if (reducer or snapshot).version < snapshot.highest_version:
-            reason = f"version {snapshot.highest_version} of the reducer would lose its state; use that version"
+            reason = f"version {snapshot.highest_version} of the reducer would lose its state. Use that version"
             self._reject(reader, reason, 0, "past_state=True")
         if reducer is None and snapshot.position < last:
-            reason = f"its state has no snapshot through position {last}; open the journal with state="
+            reason = f"its state has no snapshot through position {last}. Open the journal with state="
             self._reject(reader, reason, snapshot.position, "past_state=True")
         if reducer is not None and not StateLoader(self.hooks, self.stream).may_replace(snapshot, epoch):
             reason = (
-                f"a different reducer (version {snapshot.version}) would lose its state; use that reducer, "
+                f"a different reducer (version {snapshot.version}) would lose its state. Use that reducer, "
                 "use Reducer(upgrade=...) with a higher version"
             )
             self._reject(reader, reason, 0, "past_state=True")
 
     def _check_tags(self, reader: _store.Reader) -> None:
         if name := tag_needing_stream(reader, self.hooks, self.stream, ignored=self.past_tags):
-            reason = f"tag {name!r} may need its events; add a prefix of the stream to the tag's past_compacted="
+            reason = f"tag {name!r} may need its events. Add a prefix of the stream to the tag's past_compacted="
             self._reject(reader, reason, 0, f"past_tags=[{name!r}]", tag=name)
 
     def _reject(self, reader: _store.Reader, reason: str, allowed: int, override: str, **attributes: Any) -> NoReturn:

@@ -69,11 +69,11 @@ def erase_effect(ctx: Context, key: Any) -> Steps[int]:
         for kind in ("effect", "step"):
             plan.add_outcomes(kind, encoded_key)
         if not plan.rows:
-            raise EffectConflictError(key, "it has no record to erase; check the key")
+            raise EffectConflictError(key, "it has no record to erase. Check the key")
         state = ledger.read_effect(plan.reader, encoded_key)
         is_retryable = state and dependents.is_left_to_cursor(state.record) and not ledger.is_final(state.record)
         if state and is_retryable and holds_event(plan.reader, state.record):
-            raise EffectConflictError(key, "its consumer is still retrying it; let it finish, or skip its event")
+            raise EffectConflictError(key, "its consumer is still retrying it. Let it finish, or skip its event")
 
     count = yield from _apply(_Plan(ctx), build)
     yield Decision(partial(deferred.erase_errors, ctx.now()))
@@ -88,7 +88,7 @@ def erase_stream(ctx: Context, stream: Any) -> Steps[int]:
     positions += yield from Read(partial(history.forgotten_with_effects, stream=stream), is_long=True)
     is_unknown = (yield from Read(partial(read_stream, stream=stream))) == (FIRST_EPOCH, 0)
     if is_unknown and not positions and not timers:
-        raise ValueError(f"unknown stream {stream!r}; pass a name from streams()")
+        raise ValueError(f"unknown stream {stream!r}. Pass a name from streams().")
     last = max(positions, default=0)
     linked = yield from Read(partial(history.linked_outcomes, stream=stream), is_long=True)
     batches = [
@@ -147,7 +147,7 @@ def _check_drained(stream: str, reader: Reader) -> None:
         for entry in map(entry_of, scan_all(reader, table)):
             if entry.stream == stream:
                 reason = (
-                    f"an entry for {entry.op_id!r} waits in the outbox; run a consumer, or call drain() in your service"
+                    f"an entry for {entry.op_id!r} waits in the outbox. Run a consumer, or call drain() in your service"
                 )
                 raise InvalidCompactionError(stream, reason)
 
@@ -171,7 +171,7 @@ def _check_effect(state: Row[StoredEffectEvent]) -> None:
     """Raise if an effect may still run. An uncertain effect or a duplicate may be erased, because it stays listed."""
     may_erase = state.record.phase is UNCERTAIN or dependents.is_left_to_cursor(state.record)
     if not may_erase and dependents.has_row_in(state, OPEN, UNRESOLVED):
-        problem = "it is unfinished; let it finish, or find it with `journal effects` and use `journal resolve`"
+        problem = "it is unfinished. Let it finish, or find it with `journal effects` and use `journal resolve`"
         raise EffectConflictError(decode_key(state.record.key), problem)
 
 

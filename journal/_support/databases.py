@@ -59,7 +59,7 @@ def adapt(connection: Any) -> Database:
     raise mark_misuse(
         TypeError(
             "connection must be a Connection of psycopg 3, sqlite3 or SQLAlchemy, a Session, or a Django connection, "
-            f"not {type(connection).__name__}; for an asyncio connection, use the function that ends in _async"
+            f"not {type(connection).__name__}. For an asyncio connection, use the function that ends in _async."
         )
     )
 
@@ -75,7 +75,7 @@ def adapt_async(connection: Any) -> _AsyncPsycopg | _AsyncSqlAlchemy:
     raise mark_misuse(
         TypeError(
             "connection must be an AsyncConnection of psycopg 3 or SQLAlchemy, or an AsyncSession, "
-            f"not {type(connection).__name__}; for a blocking connection, use the function without _async"
+            f"not {type(connection).__name__}. For a blocking connection, use the function without _async."
         )
     )
 
@@ -161,9 +161,9 @@ class _SqlAlchemy:
 
     def check_is_atomic(self) -> None:
         if self.vendor == "postgresql" and getattr(self._connection().connection.dbapi_connection, "autocommit", False):
-            raise mark_misuse(ValueError("connection has the isolation level AUTOCOMMIT; use any other"))
+            raise mark_misuse(ValueError("connection has the isolation level AUTOCOMMIT. Use any other."))
         if any(bind is not self._bind for bind in getattr(self._target, "binds", {}).values()):
-            raise mark_misuse(ValueError("the session has several databases in binds=; pass a session with only one"))
+            raise mark_misuse(ValueError("the session has several databases in binds=. Pass a session with only one."))
 
     def execute(self, statement: str, **parameters: object) -> Rows:
         if parameters:

@@ -28,7 +28,7 @@ def requiring_extra(extra: str) -> Iterator[None]:
         yield
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(
-            f"{error.name} is not installed; in your clone of effect-journal, run: pip install '.[{extra}]'",
+            f"{error.name} is not installed. In your clone of effect-journal, run: pip install '.[{extra}]'",
             name=error.name,
         ) from error
 

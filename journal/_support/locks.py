@@ -88,8 +88,9 @@ def is_locked(descriptor: int, offset: int, count: int = 1) -> bool:
     On Windows this finds only exclusive locks, including those of `descriptor` itself.
     """
     if sys.platform == "win32":
-        # The only test is to take a lock. A shared one does not disturb other tests, and a separate handle cannot
-        # release a lock of the caller.
+        # Windows can only test for a lock by taking one. Take a shared lock: if another process ran this test while
+        # we held an exclusive one, it would mistake us for the owner. Use a separate handle, so that unlocking can't
+        # release one of the caller's locks.
         count = count or (1 << 63) - 1 - offset
         handle = system.reopen_file(msvcrt.get_osfhandle(descriptor), system.GENERIC_READ, system.SHARE_ALL, 0)
         try:

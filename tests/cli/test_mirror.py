@@ -560,7 +560,7 @@ def test_start_is_refused_while_an_earlier_release_writes(service: Interpreter) 
     service.run("from journal._backends.lmdb import owners; owners.LEVEL = 0")
     service.run("j = journal.open(path); j.append('orders', 'book', op_id='1')")
 
-    assert "upgrade every process" in fail("store", "start-mirror", SHOP, MIRROR)
+    assert "Upgrade every process" in fail("store", "start-mirror", SHOP, MIRROR)
 
     service.run("j.close()")
     succeed("store", "start-mirror", SHOP, MIRROR)

@@ -54,7 +54,7 @@ def test_anything_but_a_regular_file_is_refused(name: str, substitute: str) -> N
     SUBSTITUTES[substitute](RECEIVED / name)
 
     for use in USES.values():
-        with pytest.raises(UnsupportedFormatError, match=f"in place of {name};"):
+        with pytest.raises(UnsupportedFormatError, match=rf"in place of {name}\."):
             use()
     assert_nothing_else_changed()
 
@@ -77,7 +77,7 @@ def test_command_refuses_a_linked_lock_file(command: str) -> None:
     result = run(*command.split())
 
     assert result.exit_code == 2
-    assert "a symbolic link in place of lock.mdb; delete it" in result.stderr
+    assert "a symbolic link in place of lock.mdb. Delete it" in result.stderr
     assert_nothing_else_changed()
 
 

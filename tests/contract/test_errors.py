@@ -167,7 +167,7 @@ def test_message_names_the_values_and_the_next_step(j: Journal, name: str) -> No
     message = str(raised(j, name))
 
     assert [text for text in RAISE[name][3] if text not in message] == []
-    happened, _, next_step = message.partition("; ")
+    happened, _, next_step = message.replace("; ", ". ").partition(". ")
     assert happened
     assert next_step
 

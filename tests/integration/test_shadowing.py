@@ -18,7 +18,7 @@ def python(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]
 
 
 def advice_for(path: Path) -> str:
-    return f"{path} has the same name as the package 'recovery', which is part of effect-journal; rename it"
+    return f"{path} has the same name as the package 'recovery', which is part of effect-journal. Rename it"
 
 
 @pytest.mark.parametrize("file, named", [("recovery.py", "recovery.py"), ("recovery/__init__.py", "recovery")])

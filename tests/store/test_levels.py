@@ -61,7 +61,7 @@ def test_higher_level_is_refused(location: str, tmp_path: Path) -> None:
     ]
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match="level 3 of format 8; upgrade effect-journal"):
+        with pytest.raises(UnsupportedFormatError, match=r"level 3 of format 8\. Upgrade effect-journal"):
             call()
 
     assert not (tmp_path / "target").exists()

@@ -25,7 +25,7 @@ from tests.support.releases import SCHEMA
 from tests.support.restores import Placed, Shop
 from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
 
-REFUSAL = "found format 7; this version cannot read or migrate an older format; the changelog names a build that can"
+REFUSAL = "found format 7. This version cannot read or migrate an older format. The changelog names a build that can"
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
@@ -84,7 +84,7 @@ def test_schema_whose_header_has_no_format_is_refused(postgres_url: str) -> None
     journal.open(postgres_url).close()
     sql(postgres_url, "ALTER TABLE header DROP format_version, DROP level")
 
-    with pytest.raises(UnsupportedFormatError, match="found format 3; this version cannot read"):
+    with pytest.raises(UnsupportedFormatError, match=r"found format 3\. This version cannot read"):
         journal.open(postgres_url)
 
 

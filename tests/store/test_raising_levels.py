@@ -56,7 +56,7 @@ def test_level_stays_until_the_earlier_release_has_ended(location: str, other: I
     open_as_earlier_release(other, location)
 
     with journal.open(location) as j:
-        with pytest.raises(JournalBusyError, match="upgrade or stop that process"):
+        with pytest.raises(JournalBusyError, match="Upgrade or stop that process"):
             write_at_level(j)
         assert j._store.get([ROW_KEY]) == [None]
     assert level_of(location) == 0
@@ -177,7 +177,7 @@ def test_declined_charge_waits_for_the_earlier_release_and_survives_a_restart(
         agency.order()
         agency.decline()
         for _ in range(2):
-            assert "upgrade or stop that process" in str(agency.recover(stream="trip-1").stopped)
+            assert "Upgrade or stop that process" in str(agency.recover(stream="trip-1").stopped)
     assert (level_of(location), agency.handled) == (0, [])
     assert "could not be recorded as handled yet" in run("status", location).stdout
 

@@ -18,11 +18,11 @@ MESSAGES = [
     (errors.InvalidOperationError("s", "", "why"), "initial state of stream 's': why"),
     (errors.InvalidOperationError("s", "1", "why"), "cannot append event '1'"),
     (errors.InvalidOperationError("s", "1", "why", 4), "upcast="),
-    (errors.InvalidOperationError("s", "1", "why", 4, was_read=True), "position 4: why; fix the reducer"),
+    (errors.InvalidOperationError("s", "1", "why", 4, was_read=True), "position 4: why. Fix the reducer"),
     (errors.OperationRefusedError("s", "1", "ann", "why"), "'ann' on stream 's' was refused: why"),
     (errors.InvalidCursorError(9, 4), "from 0 to 4"),
     (errors.CompactedCursorError(1, 4), "read each stream"),
-    (errors.CompactedCursorError(1, 4, "s"), "start from 4"),
+    (errors.CompactedCursorError(1, 4, "s"), "Start from 4"),
     (errors.StateErasedError("s"), "stream 's' was erased"),
     (errors.InvalidCompactionError("s", "why", "mailer", "k"), "cannot drop events of stream 's': why"),
     (
@@ -43,13 +43,13 @@ MESSAGES = [
     (errors.EffectInFlightError("k", 7, RECORD), "in process 7"),
     (errors.CorruptRecordError(4, "why", "k"), "position 4 of effect 'k' is corrupt"),
     (errors.CorruptRecordError(None, "why", stream="s"), "record of stream 's' is corrupt"),
-    (errors.CorruptRecordError(None, "why", stream="s", advice="reset it"), "stream 's': why; reset it"),
+    (errors.CorruptRecordError(None, "why", stream="s", advice="reset it"), "stream 's': why. Reset it"),
     (errors.JournalFullError("j", "why"), "is full: why"),
     (errors.JournalClosedError("postgresql://u:SECRET@db/app"), "postgresql://u:***@db/app"),
     (errors.JournalUsageError("j"), "without readonly=True"),
     (errors.JournalBusyError("j", 7), "writer lock is held by process 7"),
     (errors.UnsupportedFormatError("j", 2, 3), "format 3, found format 2"),
-    (errors.CommitFailedError("j", "why"), "why; check the disk"),
+    (errors.CommitFailedError("j", "why"), "why. Check the disk"),
 ]
 
 
@@ -154,3 +154,17 @@ def test_unprintable_exception_is_formatted() -> None:
 
     assert error_text(UnprintableError()) == "UnprintableError: <str() failed>"
     assert error_text(OSError("\ud800")) == "OSError: \\ud800"
+
+
+def test_reused_command_key_has_one_note_after_pickling() -> None:
+    error = pickle.loads(pickle.dumps(errors.IdentityConflictError("", "request-1", 2)))
+
+    (note,) = error.__notes__
+    assert note.startswith("If you renamed or moved the command")
+
+
+def test_permanent_failure_is_recorded_with_the_providers_error_first() -> None:
+    error = errors.EffectFailedError("k", "Declined: no funds", SimpleNamespace(reason="permanent"))
+
+    assert str(error).startswith("effect 'k' failed permanently and will not be retried (Declined: no funds). If you")
+    assert error_text(error).startswith("Declined: no funds; effect 'k' failed permanently")

@@ -117,8 +117,8 @@ def _value_keys(hooks: Hooks, events: Sequence[NewOperation]) -> list[list[bytes
 
 def _too_many_values_error(event: NewOperation, tag_name: str) -> InvalidOperationError:
     reason = (
-        f"with tag {tag_name!r}, the commit has over {_EXTRA_VALUES_MAX:,} values beyond one for each event and tag; "
-        "store fewer or smaller events in each call"
+        f"with tag {tag_name!r}, the commit has over {_EXTRA_VALUES_MAX:,} values beyond one for each event and tag. "
+        "Store fewer or smaller events in each call"
     )
     error = InvalidOperationError(event.stream, event.op_id, reason)
     add_mark(error, TOO_MANY_TAG_VALUES)

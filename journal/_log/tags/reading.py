@@ -49,7 +49,7 @@ class TagSelection:
         name = tagged.tag.name
         declared = hooks.tags.get(name)
         if declared is None or declared.tag != tagged.tag:
-            raise ValueError(f"tag {name!r} is not one of this journal's tags; add it to the tags= of open()")
+            raise ValueError(f"tag {name!r} is not one of this journal's tags. Add it to the tags= of open().")
         check_bool(backwards, "backwards")
         self._ctx = ctx
         self._hooks = hooks

@@ -90,7 +90,7 @@ def test_lookup_that_needs_an_argument_is_refused_before_the_charge(j: Journal, 
     lookup = LACKING_THE_ORDER[form](bank)
     j.append("orders", 7, op_id="7")
 
-    with pytest.raises(TypeError, match=r"'order'.*write reconcile=lambda: find\(order\)"):
+    with pytest.raises(TypeError, match=r"'order'.*Write reconcile=lambda: find\(order\)"):
         j.effect("charge", run=bank.charge, reconcile=lookup)
     with pytest.raises(TypeError):
         j.recover(0, intents=lambda _: [Intent("charge", run=bank.charge, reconcile=lookup)])

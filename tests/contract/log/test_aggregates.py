@@ -105,7 +105,7 @@ def test_event_of_another_aggregate_is_rejected(open_journal: Open) -> None:
         ({"state": [TOTALS, replace(NAMES, prefix="total:")]}, ValueError, "two reducers have the prefix 'total:'"),
         ({"state": [TOTALS, 1]}, TypeError, "list of them, not int"),
         ({"state": TOTALS, "events": Named}, TypeError, "events has Paid"),
-        ({"state": [TOTALS, replace(COUNTS, events=object)]}, TypeError, "add it to the events= of open"),
+        ({"state": [TOTALS, replace(COUNTS, events=object)]}, TypeError, "Add it to the events= of open"),
         ({"state": replace(TOTALS, events=[Paid])}, TypeError, "events must be a class"),
     ],
 )

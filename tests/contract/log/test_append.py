@@ -483,7 +483,7 @@ def test_error_names_an_undeclared_class(open_journal: Callable[..., Journal], f
     refunded = make_dataclass("Refunded", [(field, int)])
     j = open_journal(events=credited | debited)
 
-    with pytest.raises(InvalidOperationError, match="Refunded is not one of this journal's event types; add it to"):
+    with pytest.raises(InvalidOperationError, match=r"Refunded is not one of this journal's event types\. Add it to"):
         j.append("ann", refunded(5), op_id="1")
     with pytest.raises(InvalidOperationError, match="cents"):
         j.append("ann", credited("five"), op_id="1")

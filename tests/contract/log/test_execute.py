@@ -180,7 +180,7 @@ def test_key_of_another_request_raises_identity_conflict(j: Journal, monkeypatch
     j.execute(deposit, "ann", [1], key="r1")
 
     for account, actor in [("bob", ""), ("ann", "eve")]:
-        with pytest.raises(IdentityConflictError, match="first request has happened"):
+        with pytest.raises(IdentityConflictError, match="For a separate request, use a new key"):
             j.execute(deposit, account, [1], key="r1", actor=actor)
     for attribute in ("__module__", "__qualname__"):
         with monkeypatch.context() as patch:

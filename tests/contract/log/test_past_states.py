@@ -92,7 +92,7 @@ def test_compacted_stream_has_only_the_states_from_its_snapshot_on(open_journal:
     third, fourth = append(j, 3, 4)
 
     assert [j.load("s", before=each).state for each in (first, third, fourth)] == [[], [1, 2], [1, 2, 3]]
-    with pytest.raises(CompactedCursorError, match=f"is compacted through .* pass before={second + 1} or later"):
+    with pytest.raises(CompactedCursorError, match=f"is compacted through .* Pass before={second + 1} or later"):
         j.load("s", before=second)
 
 

@@ -157,7 +157,7 @@ def test_deep_verify_reports_a_state_that_differs_without_copies(open_journal: O
     (finding,) = j.verify(deep=True)
 
     assert "event '2'" in finding.problem
-    assert "remove copy=False" in finding.problem
+    assert "Remove copy=False" in finding.problem
 
 
 def test_deep_verify_accepts_a_set_whose_copy_has_another_order(open_journal: Open) -> None:

@@ -179,7 +179,7 @@ def test_classes_with_one_name_are_stored_under_their_qualified_names(open_journ
 
 
 def test_classes_with_one_qualified_name_are_refused(open_journal: Open) -> None:
-    with pytest.raises(TypeError, match=r"Created; rename one.*upcast"):
+    with pytest.raises(TypeError, match=r"Created. Rename one.*upcast"):
         open_journal(events=make_dataclass("Created", [("order", int)]) | make_dataclass("Created", [("user", int)]))
 
 

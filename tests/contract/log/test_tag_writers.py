@@ -230,7 +230,7 @@ def test_writer_without_a_tag_raises_busy_error_if_readers_keep_building_it(
     read_before_writes(monkeypatch, other, times=50)
 
     for method in WRITE_METHODS:
-        with pytest.raises(JournalBusyError, match=r"tag 'username'.*pass the same tags="):
+        with pytest.raises(JournalBusyError, match=r"tag 'username'.*Pass the same tags="):
             write(script, method, "script", Registered("Ann"))
 
     assert list(script.read("script")) == []

@@ -136,7 +136,7 @@ def test_move_killed_before_each_write_resumes_and_never_leaves_two_writable_jou
 def test_copy_that_fails_its_check_leaves_the_source_in_use(new_pair: Any) -> None:
     source, target = new_pair()
 
-    with losing_rows(), pytest.raises(journal.errors.CorruptRecordError, match=r"indexes.*; run the move again"):
+    with losing_rows(), pytest.raises(journal.errors.CorruptRecordError, match=r"indexes.*\. Run the move again"):
         move(source, target)
 
     with pytest.raises(journal.errors.JournalUnavailableError, match="incomplete copy"):

@@ -193,7 +193,7 @@ def test_rejection_is_final_if_declared_permanent(j: Journal, server: Server) ->
 
     server.script = [422]
     for _ in range(2):
-        with pytest.raises(EffectFailedError, match=r"^Rejected: 422 Unprocessable \w+ from 127\.0\.0\.1: 'reason'"):
+        with pytest.raises(EffectFailedError, match=r"\(Rejected: 422 Unprocessable \w+ from 127\.0\.0\.1: 'reason'"):
             j.effect("ship", run=ship, permanent=http.Rejected)
 
     assert len(server.keys) == 1

@@ -147,7 +147,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
 ) -> None:
     url = new_cluster(fsync="off").url.replace("@", f":{PASSWORD}@")
 
-    assert_rejected(url, JournalUnavailableError, "set fsync=on, or add fsync=unchecked")
+    assert_rejected(url, JournalUnavailableError, "Set fsync=on, or add fsync=unchecked")
     assert not has_schema(url)
 
     with journal.open(url, fsync="unchecked") as j:
@@ -183,7 +183,7 @@ def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Call
             accept(j, "k")
     standby = new_cluster(standby_of=primary)
 
-    assert_rejected(standby.url.replace("@", f":{PASSWORD}@"), JournalUnavailableError, "standby; use the primary")
+    assert_rejected(standby.url.replace("@", f":{PASSWORD}@"), JournalUnavailableError, "standby. Use the primary")
     with journal.open(standby.url, readonly=True) as j:
         assert j.head() == 2
 

@@ -88,7 +88,7 @@ def test_first_timer_is_refused_until_rc6_has_stopped(rc6: Interpreter, location
     rc6.run(f"j = journal.open({location!r}); j.append('order', 'placed', op_id='second')")
 
     with journal.open(location) as j:
-        with pytest.raises(JournalBusyError, match="upgrade or stop that process"):
+        with pytest.raises(JournalBusyError, match="Upgrade or stop that process"):
             set_and_cancel_timer(j)
         assert not list(j.timers())
 
