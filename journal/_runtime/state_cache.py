@@ -25,7 +25,9 @@ class StateCache:
         self.generation = 0
         self._bytes = 0
         self._states: OrderedDict[str, StreamState] = OrderedDict()
-        self._lock = threading.RLock()  # a signal handler may interrupt the thread that holds it
+        # A signal handler may use the cache while its thread is inside `put`. With a plain lock, the
+        # handler would deadlock with the code that it interrupted.
+        self._lock = threading.RLock()
 
     def get(self, stream: str) -> StreamState | None:
         """Return the cached state, which may be out of date. Only `put` marks a state as recently used."""

@@ -274,7 +274,9 @@ class ProviderState:
         """
         request = db.execute("SELECT key, receipt FROM requests WHERE id = ?", (request_id,)).fetchone()
         if request is None:
-            return 1  # discarded by a concurrent clear()
+            # Another thread or process called clear() while this request was in transit. Return a receipt
+            # anyway, or `deliver` would raise `NotPerformed` for a request that was never rejected.
+            return 1
         key, receipt = request
         if receipt is None:
             (last,) = db.execute("SELECT coalesce(max(receipt), 0) FROM requests WHERE key = ?", (key,)).fetchone()

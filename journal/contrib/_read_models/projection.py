@@ -93,7 +93,9 @@ class SqlProjection(Projection):
         try:
             yield from super()._run_round()
         except Exception:
-            self._known = None  # Even a commit that has raised may have succeeded.
+            # The database may have committed just before the connection broke. Read the checkpoint again,
+            # or the next round would start from a position that the tables have passed.
+            self._known = None
             raise
 
     def _has_gone_back(self) -> Steps[bool]:
