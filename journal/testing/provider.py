@@ -106,7 +106,7 @@ class FakeProvider:
         if isinstance(seconds, timedelta):
             seconds = seconds.total_seconds()
         if not is_duration(seconds) or seconds < 0:
-            raise ValueError(f"seconds must be a number between 0 and 292 years; got {seconds!r}")
+            raise ValueError(f"seconds must be a number between 0 and 292 years, not {seconds!r}")
         if path is None:
             directory = memory_directory()
             weakref.finalize(self, _remove_directory, directory, os.getpid())
@@ -116,7 +116,7 @@ class FakeProvider:
             self._state = ProviderState(os.path.abspath(path), deduplicates=deduplicates)
         except sqlite3.Error as error:
             raise ValueError(
-                f"cannot open the database {os.fspath(path)!r}: {error}; use a new file in an existing directory"
+                f"cannot open the database {os.fspath(path)!r}: {error}. Use a new file in an existing directory."
             ) from error
         self._proves_absence = proves_absence
         # Every scenario continues from the same number. `itertools.count` cannot be pickled.
@@ -194,7 +194,7 @@ class FakeProvider:
             ValueError: If `error` is not one of these classes.
         """
         if error not in _FAULTS.values():
-            raise ValueError(f"error must be one of the classes {', '.join(_FAULTS)}; got {error!r}")
+            raise ValueError(f"error must be one of the classes {', '.join(_FAULTS)}, not {error!r}")
         if not ProviderState.faults_enabled:
             return
         if is_done is None:

@@ -19,7 +19,7 @@ _HINTS: Final = {
     "lost": "Return from `run` only after the provider has confirmed the request, and call `recover` at startup. "
     "Send notices about failures to a provider that is not passed to crash_points. " + _GRACE_HINT,
     "unsettled": "Retry unfinished effects at every startup, and check for errors in `run` and `reconcile`. "
-    "List final refusals in `permanent`, so that `recover` continues after them. " + _GRACE_HINT,
+    "List errors that a retry can't fix in `permanent`, so that `recover` continues after them. " + _GRACE_HINT,
     "overlooked": "Check that `reconcile` looks up the key that `run` sends, and reads every page of a listing.",
 }
 _NO_RUN: Final = "no crash was injected during `run`; run an effect in the scenario's own process on its first start"
@@ -71,7 +71,7 @@ class CrashReport(msgspec.Struct, frozen=True):
         unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
             listed if it never reaches the provider and does not stop `recover`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
-            Those that are uncertain because their retry was refused are listed here too.
+            Those that are uncertain because their retry failed permanently are listed here too.
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
             `reconcile` lookup asked a `FakeProvider` and still missed the effect, `Violation.reason` is set.
         unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.

@@ -40,7 +40,7 @@ def read_deliveries(path: Path) -> list[Delivery]:
         try:
             deliveries.append(_parse(line, seen))
         except (msgspec.DecodeError, ValueError, ValueRejectedError, RecursionError, OverflowError) as error:
-            raise ValueError(f"{path}, line {number}: {error}; correct or remove the line") from error
+            raise ValueError(f"{path}, line {number}: {error}. Correct or remove the line.") from error
     return deliveries
 
 

@@ -121,7 +121,7 @@ def test_invalid_arguments_are_refused_without_quoting_a_key() -> None:
     engine = sa.create_engine("sqlite://")
     with pytest.raises(TypeError, match="create_engine"):
         Vault("sqlite://", [OLD_KEY])  # type: ignore[arg-type]  # the mistake under test
-    with pytest.raises(TypeError, match=r"pass \[key\]"):
+    with pytest.raises(TypeError, match=r"Pass \[key\]"):
         Vault(engine, OLD_KEY.decode())
     with pytest.raises(ValueError, match="is empty"):
         Vault(engine, [])

@@ -245,7 +245,7 @@ def test_duplicate_without_a_crash_raises() -> None:
         with journal.open(path) as j:
             j.run_effect(KEY, lambda: provider.deliver(KEY) and provider.deliver(KEY))
 
-    with pytest.raises(RuntimeError, match=f"'{KEY}' is duplicated even without a crash; send each effect once"):
+    with pytest.raises(RuntimeError, match=rf"'{KEY}' is duplicated even without a crash\. Send each effect once"):
         crash_points(scenario, provider)
 
 
@@ -266,7 +266,7 @@ def test_treating_a_timeout_as_not_performed_raises(error: type[Exception] | Non
         with journal.open(path) as j, contextlib.suppress(journal.EffectFailedError):
             j.effect(KEY, run=send, reconcile=lambda: provider.find(KEY))
 
-    with pytest.raises(RuntimeError, match=r"even without a crash; .* let `run` propagate"):
+    with pytest.raises(RuntimeError, match=r"even without a crash\. .* Let `run` propagate"):
         crash_points(scenario, provider)
 
 
@@ -611,7 +611,7 @@ def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> N
     report = crash_points(scenario, provider, points_max=5)
 
     assert report.overlooked == []
-    assert any("its retry was refused" in violation.reason for violation in report.uncertain)
+    assert any("its retry failed permanently" in violation.reason for violation in report.uncertain)
 
 
 def test_reconcile_without_a_lookup_is_overlooked_but_passes() -> None:
