@@ -1,7 +1,8 @@
 """When a read model's tables may be continued or reset, and how its saved cursor follows them.
 
 Only the checkpoint decides which events are applied. But `wait_for_cursor`, compaction and erasure trust the cursor, so
-the cursor has to go back before the tables do, and forward after them.
+the cursor has to go back before the tables do, and forward after them. Otherwise a crash between the two writes would
+leave the cursor ahead, and `compact` could delete events that the tables still need.
 """
 
 from __future__ import annotations
