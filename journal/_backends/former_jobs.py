@@ -1,4 +1,4 @@
-"""Refuses a journal that was used by `App`, the job engine of 1.0.0rc6 and earlier.
+"""Rejects a journal that was used by `App`, the job engine of 1.0.0rc6 and earlier.
 
 This version would report the records of its jobs as corrupt, and the unfinished jobs would never run. A row in any of
 its tables counts, because an `App` could record effects, limits and pauses without ever saving a handler.

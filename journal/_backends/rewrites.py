@@ -67,7 +67,9 @@ def plan_rewrites(rewrites: Rewrites, stored: dict[int, PrunedRecord], head: int
         index = bisect_left(ends, position)
         if index < len(ends) and stored[ends[index]].first <= position:
             if ends[index] != position or type(record) is not PrunedRecord:
-                continue  # Another write has pruned the record since the caller read it.
+                # Another write has pruned the record since our caller read it. Applying this rewrite would bring the
+                # record back, or put a second record inside the pruned run.
+                continue
             first = stored[position].first
         plan.records[position] = record
         if type(record) is PrunedRecord:

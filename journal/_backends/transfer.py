@@ -121,7 +121,8 @@ def copy(source: CopySource, target: CopyTarget, on_progress: Callable[[int], No
 
 
 def _copy_log(source: CopySource, target: CopyTarget, on_progress: Callable[[int], None]) -> None:
-    # Always start at the beginning, because compaction, pruning and erasure rewrite records that were already copied.
+    # Always start at the beginning. Since our previous pass, the service may have compacted, pruned or erased records
+    # that we had already copied. Resuming would leave their old contents in the target.
     after, head = 0, source.head()
     for page in source.log_pages():
         for position, record, _, _ in page:
@@ -139,7 +140,9 @@ def move(source: Endpoint, destination: Endpoint, progress: Progress) -> int:
     """Move a journal, or resume doing so. Return the last position that was moved."""
     header = _read_headers(source, destination)
     seal, earlier = source.read_mark(), destination.read_mark()
-    if seal and earlier and earlier.token == _successor(seal.token):  # An earlier move was killed while it was undone.
+    # An earlier move may have been killed in `_undo`, after revoking the target's token but before unsealing the
+    # source. Neither journal can be opened until we finish that.
+    if seal and earlier and earlier.token == _successor(seal.token):
         _undo(source, destination)
         seal = source.read_mark()
 
@@ -199,7 +202,10 @@ def _undo(source: Endpoint, destination: Endpoint) -> None:
         return
     token = _successor(seal.token)
     if mark.token in (seal.token, token):
-        destination.revoke(mark, replace(mark, token=token))  # Repeating this makes sure that it is durable.
+        # Revoke even if an earlier move has done so, because it may have died before its flush. If we unsealed the
+        # source and a crash then brought the old token back, a move that still has that token could activate the
+        # target, leaving two writable journals.
+        destination.revoke(mark, replace(mark, token=token))
         source.unseal(seal)
 
 

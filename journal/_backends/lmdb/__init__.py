@@ -1,1 +1,4 @@
-"""The LMDB store. No other package imports `lmdb`."""
+"""The LMDB store, with its file format, locks, backups, verification and mirror.
+
+This package does file I/O, and starts a subprocess to verify a file. No other package imports `lmdb`.
+"""

@@ -177,7 +177,10 @@ class _Staging:
         """Remove the directory, unless it was renamed or another copy is using it."""
         with system.ignore_system_errors(), contextlib.suppress(JournalBusyError):
             if os.path.isdir(self.directory) and not os.path.lexists(self.file):
-                files.flush(self.parent)  # the empty directory marks a rename that may not be durable
+                # A copy may have renamed its file out of this directory and died before flushing. The empty directory
+                # is the only sign of that, so flush before removing it. Otherwise a power cut could undo the rename
+                # after a service has committed to the file.
+                files.flush(self.parent)
             if self._lock_and_empty():
                 os.rmdir(self.directory)
         self._unlock()

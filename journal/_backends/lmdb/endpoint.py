@@ -84,7 +84,8 @@ class LmdbEndpoint:
         target.put_mark(mark)
 
     def activate(self, mark: MoveRow) -> None:
-        # Since `receive`, no other process has been able to revoke the token.
+        # Another move could revoke our token and unseal the source, and activating would then leave two writable
+        # journals. There's no need to check for that here: we have kept other processes out since `receive`.
         self._store.exclude_others().put_mark(mark)
 
     def revoke(self, mark: MoveRow, revoked: MoveRow) -> None:

@@ -44,7 +44,10 @@ _PAGE_ERRORS: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorF
 
 
 fork_lock: Final = threading.RLock()
-"""Held while files are opened or closed, so that a fork sees all of an environment's files or none."""
+"""Held while files are opened or closed.
+
+If another thread forked after we opened a file but before we listed it, the child would keep it and its locks alive.
+"""
 _environments: Final[weakref.WeakSet[Environment]] = weakref.WeakSet()
 
 
@@ -136,7 +139,9 @@ class Environment:
                                 return body(Snapshot(txn, write), *arguments)
                             except BaseException:
                                 if write:
-                                    # The binding's abort waits until no thread is in a call, so readers can starve it.
+                                    # Avoid starvation. The binding's abort waits until no thread is in a call. If other
+                                    # threads kept starting reads, we would hold the writer lock indefinitely, so make
+                                    # new transactions wait.
                                     with self._aborting:
                                         txn.abort()
                                 raise
@@ -166,7 +171,8 @@ class Environment:
         elif isinstance(error, lmdb.PanicError):
             self.reopen()  # LMDB requires this after a failed write of a meta page
         elif isinstance(error, lmdb.ReadersFullError):
-            with fork_lock:  # keeps the environment open
+            # Without this lock, another thread could close the environment between our test and the call.
+            with fork_lock:
                 freed = self.lmdb is None or self.lmdb.reader_check()
             if not freed:
                 time.sleep(locking.POLL_SECONDS_MAX)
@@ -236,7 +242,9 @@ class Environment:
                         self._open()
                         is_usable = True
                 finally:
-                    if not is_usable:  # the rename of a new file may not be durable
+                    # If a vacuum renamed its new file but failed to flush the directory, a power cut could bring the
+                    # old file back and lose whatever we commit next. Disable the handle.
+                    if not is_usable:
                         self.closed_reason = f"reopening its data file failed ({type(error).__name__})"
                 raise
 
@@ -318,7 +326,8 @@ class SharedEnvironment(Environment):
             for path in (self._lock_path, os.path.join(directory, paths.WRITER_LOCK_FILE)):
                 self._identities[path] = paths.identity_of(path)
         self.lmdb.reader_check()
-        # A commit writes its ID to the data file first, and then to the lock file.
+        # Another process's commit writes its ID to the data file first, and then to the lock file. If we read in
+        # between, our transaction is one behind. Allow for that, or we would reject matching files.
         earliest = self.lmdb.info()["last_txnid"] - 1
         if not earliest <= self.run(lambda snapshot: snapshot.txn.id()) <= self.lmdb.info()["last_txnid"]:
             raise self.mismatch_error()
@@ -384,7 +393,9 @@ class SharedEnvironment(Environment):
             stamp = (status.st_dev, status.st_ino, status.st_ctime_ns)
             if stamp == self._directory_stamp:
                 return
-            # A second change within one tick of the file system's clock would leave the same timestamp.
+            # If another process replaces a file after our check but within the same tick of the file system's clock,
+            # the timestamp stays the same, and we would keep using the old file. Only cache a timestamp whose tick is
+            # over.
             is_settled = time.time() - status.st_ctime > (0.02 if status.st_ctime_ns % 1_000_000 else 2)
             for path, identity in self._identities.items():
                 if paths.identity_of(path) != identity:

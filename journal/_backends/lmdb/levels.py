@@ -32,7 +32,8 @@ def raise_to(snapshot: Snapshot, level: int) -> None:
 def find_refusal(snapshot: Snapshot, environment: Environment, level: int) -> JournalBusyError | None:
     """Return the error for a write that needs `level`, if a process of an earlier release is in the way.
 
-    The new level would end that process's next commit, which may be the outcome of an effect.
+    That process may be running an effect. If we raised the level now, its next commit would fail on the changed header,
+    and the effect's outcome would be lost.
     """
     pid = owners.find_below_level(snapshot, environment.descriptors[paths.OWNERS_FILE], level)
     if pid is None:

@@ -135,7 +135,10 @@ def free_reader_slot(path: str) -> bool:
 
     The binding needs a slot to open an environment, and an open environment to free slots. Call this only after such a
     failed open: at any other time, closing the lock file would drop this process's LMDB locks. LMDB's reader mutex is
-    not available here. Using the last slot avoids a race with another cleanup, because LMDB refills from the first.
+    not available here.
+
+    Between our check of a slot and our write, another process could free that slot and give it to a live reader, whose
+    pages we would leave unprotected. We avoid that by searching from the last slot, as LMDB refills from the first.
     """
     with open(path, "r+b", buffering=0) as file:
         descriptor, size = file.fileno(), READER_SLOT.size

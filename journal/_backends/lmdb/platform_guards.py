@@ -131,7 +131,9 @@ class _SemaphoreEnvironment(_GuardedEnvironment):
         if not write:
             return self._with_reader_table(self._lmdb.begin)
         if not self._writer.try_acquire():
-            # The writer may have died between writing its meta page and publishing it. See LMDB's mdb_mutex_failed.
+            # The previous writer may have died after writing its meta page but before publishing its ID in the lock
+            # file. Publish it now, or we would start from the state before that commit and overwrite it. See LMDB's
+            # mdb_mutex_failed.
             self._lmdb.sync(True)
             memoryview(self._header).cast("Q")[_TXN_ID_WORD] = self._lmdb.info()["last_txnid"]
         self._writer.release()

@@ -123,8 +123,9 @@ class LmdbStore(_store.Store):
         try:
             locking.retry_while_busy(environment.open, self._wait_timeout)
             if not environment.readonly:
-                # This precedes the check of the level. A later release that raises the level therefore either finds
-                # this owner's lock, or makes the check fail.
+                # Claim the owner's lock before checking the level. Otherwise a later release could raise the level
+                # between our check and our claim without seeing us, and we would open a journal that we can't read
+                # correctly. This way, either it finds our lock or our check fails.
                 self.owner, self._process = owners.claim(environment.descriptors[paths.OWNERS_FILE])
             self._header_bytes = locking.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
         except (CorruptRecordError, lmdb.Error) as error:
@@ -229,11 +230,11 @@ class LmdbStore(_store.Store):
         return descriptor is None or owners.has_others(descriptor, self.owner)
 
     def is_full(self) -> bool:
-        """Return whether the last new work was refused for lack of space, or the disk is full."""
+        """Return whether the last new work was rejected for lack of space, or the disk is full."""
         return bool(self.owner and self._headroom.is_full) or paths.is_disk_full(self.location)
 
     def mirror_problem(self) -> str | None:
-        """Return why the mirror refuses writes or does not protect the journal."""
+        """Return why the mirror rejects writes or does not protect the journal."""
         return mirror_control.find_problem(self._environment)
 
     def in_transaction(self) -> bool:
@@ -244,7 +245,9 @@ class LmdbStore(_store.Store):
         """Close the files. With `linger`, keep the locks that show other processes that this handle is alive."""
         with self._writing:
             self._environment.close(keep=(paths.OWNERS_FILE, *mirror_format.FILE_NAMES))
-            # Release the handle lock explicitly, because a child that was just forked may still share the file.
+            # A child that was just forked shares this file until its fork handler has run. If we only closed our
+            # descriptor in that time, the handle lock would stay held, and a vacuum or move would find the journal
+            # busy. Release the lock explicitly.
             if (descriptor := self._environment.descriptors.get(paths.OWNERS_FILE)) is not None:
                 locks.lock_byte(descriptor, 0, locks.UNLOCKED)
             if not linger:
@@ -314,7 +317,9 @@ class LmdbStore(_store.Store):
         batch.head, batch.link = head, link
         batch.apply(snapshot, environment)
         if batch.head == head:
-            batch.link = b""  # LMDB reuses the ID of an empty transaction, so this tail must not be cached
+            # Don't cache this tail. If our transaction is empty, LMDB gives its ID to the next commit, which may be
+            # another process's. We would take that commit for ours, and append at a stale head.
+            batch.link = b""
         elif last_id < 0:
             owners.register(snapshot, environment.descriptors[paths.OWNERS_FILE], self.owner, self._process)
             batch.touched += 1
@@ -415,7 +420,9 @@ class LmdbStore(_store.Store):
         is_same_journal = header == self._header_bytes
         if header and not is_same_journal and self._differs_only_in_level(header):
             is_same_journal = True
-            self._may_have_mirror = True  # This is never reset, because a backup's thread can see an older header.
+            # Never reset this. A backup's thread can get here with a snapshot from before another process started the
+            # mirror. If it cleared the flag, our next commit could bypass the mirror.
+            self._may_have_mirror = True
             self._header_bytes = header
         if not is_same_journal or snapshot.head() < known_head:
             self._environment.closed_reason = f"its {paths.DATA_FILE} was overwritten while open"
@@ -585,5 +592,7 @@ def create_journal(directory: str, rows: list[Item], wait_timeout: float) -> boo
                 raise
             raise CommitFailedError(directory, f"{type(error).__name__}: {error}") from error
         finally:
-            lock.reset()  # closing the file is not enough if a forked child shares it
+            # If another thread forked while we held the lock, the child shares this file. Closing our descriptor would
+            # then leave the lock held and block every writer, so release it explicitly.
+            lock.reset()
     return True

@@ -1,4 +1,6 @@
-"""The PostgreSQL store. Importing its modules requires the `postgres` extra.
+"""The PostgreSQL store, with its connections, schema and SQL routines.
+
+This package does network I/O. Importing its modules requires the `postgres` extra.
 
 A commit takes these steps:
 

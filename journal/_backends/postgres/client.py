@@ -210,7 +210,9 @@ class Client:
 
     def _keep(self, connection: Connection) -> None:
         self._idle.append(connection)
-        if self.closed_reason:  # Another thread closed the store during the statement.
+        # Another thread may have closed the store during our statement. It only closed the idle connections, so ours
+        # would leak. Check after adding it to the list, so that one of us is sure to close it.
+        if self.closed_reason:
             self.disconnect()
 
     def retry(self, attempt: Callable[[float], T], seconds: float | None = None) -> T:

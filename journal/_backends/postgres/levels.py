@@ -17,7 +17,7 @@ _FIRST_ROUTINES_VERSION: Final = 8
 
 # A process of an earlier release can open the journal after we have listed the owners, and would then go on writing
 # at a level that it doesn't know. It inserts its row under a lock on the header. Once we have updated the header, we
-# therefore either see that row and roll back, or the process waits for our commit and refuses the new level.
+# therefore either see that row and roll back, or the process waits for our commit and rejects the new level.
 _CHECK_AND_COMMIT: Final = """
 DO $$ BEGIN
     IF EXISTS (
@@ -42,14 +42,15 @@ class Levels:
         self._restored_at = 0
 
     def require(self, level: int) -> None:
-        """Make sure that the journal has at least `level`. If this is refused, the level stays as it was.
+        """Make sure that the journal has at least `level`. If this fails, the level stays as it was.
 
         Raises:
             JournalBusyError: A process that doesn't know the level may be running.
             PermissionError: The role can't change the level until the routines are replaced.
         """
-        # A failover can lose the raise. The server then rejects the batch that relied on it, because `restored_at` has
-        # changed, and the write comes through here again.
+        # A failover after we raised the level can undo that change. If we kept trusting the cached level, earlier
+        # releases could open the journal and misread our write. The server rejects a batch whose `restored_at` is out
+        # of date, so the write comes through here again, and we reread the level.
         restored_at = self._session.witness.restored_at
         if self._level >= level and self._restored_at == restored_at:
             return

@@ -56,7 +56,9 @@ class Listener:
         self._on_lost = on_lost
         self._is_lost = False
         self._stopped = threading.Event()
-        self._socket: int | None = None  # set only while the thread waits, when libpq cannot close it
+        # Set only while the thread waits. At any other time, libpq could close the descriptor and another thread could
+        # reuse its number, and `stop` would then shut down an unrelated socket.
+        self._socket: int | None = None
         self._socket_lock = threading.RLock()
         self._thread = threading.Thread(target=self._serve, name="journal-listener", daemon=True)
         self._thread.start()

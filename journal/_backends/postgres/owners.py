@@ -43,7 +43,9 @@ class Heartbeat:
         pid = os.getpid()
         row = {"owner": self.owner, "pid": pid, "process_start": processes.process_start(pid) or 0, **_machine()}
         self._row = to_jsonb(row | {"level": LEVEL})
-        self._action = b"open"  # Only the first heartbeat is flushed. If a crash lost it, the owner would seem silent.
+        # Only the first heartbeat is flushed, because it creates our row. If the server crashed and lost that row,
+        # other processes would find us silent and could take over effects that we are still running.
+        self._action = b"open"
         self._offset = time.time_ns() - processes.uptime_ns()
         self._answered_at: int | None = None  # when the last answered heartbeat was sent; `None` after a failure
         self._reconnected_at: int | None = None

@@ -113,7 +113,9 @@ def create_schema(client: Client) -> None:
     try:
         run_migration(client)
     except StatementError as error:
-        if read_header(client) is None:  # Otherwise another process was first.
+        # Another process may have created the journal since our caller found none, which can make our script fail. The
+        # journal is usable in that case, so only raise if it is still missing.
+        if read_header(client) is None:
             raise migration_error(client, error) from None
 
 

@@ -97,7 +97,9 @@ class ServerSession:
         except StatementError as error:
             raise self.client.public_error(error) from None
         if reply.restored_at > self.witness.restored_at:
-            self.run(READ, [HEAD_QUERY])  # Only a durable state can become the witness.
+            # An unconfirmed read has seen a restore that may not be durable yet. If we made it our witness and the
+            # server then crashed, our next request would report lost commits. Read again with the barrier.
+            self.run(READ, [HEAD_QUERY])
         return reply
 
     def send(self, sql: str, witness: Witness, request: bytes, seconds: float) -> Reply:

@@ -39,7 +39,9 @@ class SharedReads:
         If the sender fails or is interrupted, each of the other threads tries for itself.
         """
         since, request = time.monotonic(), self._next
-        # A signal handler must not wait for a sender that waits for the read which the signal has interrupted.
+        # Avoid a deadlock. A signal handler may have interrupted this thread while it holds the connection, for which
+        # the sender of the next request is waiting. If the handler joined that request, each would wait for the other,
+        # so it gets a request of its own.
         if threading.get_ident() in self._thread_ids:
             request = _SharedRequest()
         elif len(request.unsent) >= _QUERIES_MAX:
@@ -63,8 +65,9 @@ class SharedReads:
     def turn(self, since: float) -> Iterator[None]:
         """Wait for the connection. Raise `JournalUnavailableError` if the time, counted from `since`, is then up."""
         client = self._session.client
-        # A signal handler can run between any two lines, so the ID is listed for longer than the lock is held.
-        # If an interrupt leaves it in the list, this thread only stops sharing its reads.
+        # List the ID before taking the lock, and remove it after the release. Otherwise a signal handler could run
+        # while we hold the lock unlisted, and cause the deadlock described in `read`. If an interrupt leaves the ID in
+        # the list, this thread only stops sharing its reads.
         self._thread_ids.append(threading.get_ident())
         try:
             with self._connection_lock:

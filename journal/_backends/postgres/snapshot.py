@@ -54,7 +54,9 @@ def open_snapshot(session: ServerSession) -> Iterator[TransactionReader]:
             None,
         )
         snapshot = TransactionReader(connection, session.witness)
-        session.run(READ, [HEAD_QUERY])  # This makes everything in the snapshot durable.
+        # Another writer's commit is visible before it is durable. Wait for the disk after taking the snapshot.
+        # Otherwise we could copy a commit that the server then loses in a crash.
+        session.run(READ, [HEAD_QUERY])
         yield snapshot
 
 

@@ -159,7 +159,8 @@ class PostgresStore(QueryReader, BatchReader, Store):
         is_own = owner == self.owner
         with self._unconfirmed_reads.turn(time.monotonic()):
             rows = owners.read_owners(self.client, f"owner = {owner:d}")
-            # A failover may have lost the row of an owner that is still running.
+            # A failover may have lost the row of an owner that is still running. If we took that owner for ended before
+            # its next heartbeat, we could repeat an effect that it is running. Count it as silent.
             status, pid, host = (rows[0].status, rows[0].pid, rows[0].host) if rows else ("silent", 0, None)
             is_silent = status == "silent" and not is_own and not self._heartbeat.may_be_excused(asked_at)
         if status == "ended" and not is_own:

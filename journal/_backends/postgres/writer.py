@@ -106,7 +106,8 @@ class Writer:
         while queue:
             started, witness = time.monotonic(), self._session.witness
             if self._session.is_restored and self._restore_id[0] != witness.restored_at:
-                # A failover may have lost this owner's row. Without one, it is silent, and others take over its work.
+                # A failover may have lost this owner's row. Put it back before we commit. Otherwise another process
+                # could see our new intent, find its owner silent, and take over a running effect.
                 with self._session.client.public_errors():
                     self._session.client.retry(self._heartbeat.send)
                 self._restore_id = (
@@ -184,13 +185,14 @@ class Writer:
             if entry.losses:
                 batch.reserve_keys(write, recorder.ranges if recorder else ())
             entries.append(entry)
-            # The server applies rewrites last, and a later write could have read a record that they replace.
+            # End the batch after a write with rewrites. The server checks all reads first and applies rewrites last, so
+            # a later write that had read a replaced record would be accepted on stale data.
             if write.rewrites or batch.size >= _BATCH_BYTES_MAX:
                 break
         return entries, batch
 
     def _raise_level(self, level: int) -> Exception | None:
-        """Raise the journal's level for a write. If that is refused, return the error, which fails only that write."""
+        """Raise the journal's level for a write. If that is denied, return the error, which fails only that write."""
         try:
             self._levels.require(level)
         except (JournalBusyError, PermissionError) as error:

@@ -2,4 +2,6 @@
 
 `format` reads and writes its two files, and `setting` the journal's rows about it. `writer` adds each commit to the
 files, `control` starts, stops and monitors the mirror, and `restore` turns it into a journal.
+
+This package does file I/O.
 """

@@ -95,7 +95,8 @@ class MirrorControl:
 
     def _create(self, snapshot: Snapshot, directory: str) -> MirrorRow:
         _check_new_mirror(self._journal, directory, writer.live_bytes(snapshot))
-        # The new level would end that process's next commit, which may be the outcome of an effect.
+        # A process of an earlier release may be running an effect. If we raised the level now, its next commit would
+        # fail on the changed header, and the effect's outcome would be lost.
         if pid := owners.find_below_level(snapshot, self._environment.descriptors[paths.OWNERS_FILE], MIRROR_LEVEL):
             reason = "an earlier release, which cannot use a mirror, is being run on it"
             raise JournalBusyError(self._journal, pid, reason, "upgrade every process before you start the mirror")
@@ -117,7 +118,7 @@ class MirrorControl:
         return row
 
     def _check_owners(self, mirror: MirrorFiles) -> None:
-        """Refuse another user's files. That user could read and forge commits, and the service may lack access."""
+        """Reject another user's files. That user could read and forge commits, and the service may lack access."""
         if sys.platform != "win32":
             users = {os.fstat(descriptor).st_uid for descriptor in mirror.descriptors}
             if others := users - {os.stat(self._environment.path).st_uid, os.geteuid()}:
@@ -153,7 +154,9 @@ class MirrorControl:
         elif self._redo_last_frame(snapshot, row):
             return self._stop(snapshot, forget)  # That frame may have changed the setting.
         else:
-            is_marked = self._mark_stopped(row)  # This precedes the commit, after which the mirror misses writes.
+            # Mark the mirror before committing the stop. If we committed first and then crashed, other processes would
+            # write without the mirror, and a lossless restore would accept it with those writes missing.
+            is_marked = self._mark_stopped(row)
         setting.save(snapshot, replace(row, is_stopped=True))
         if forget:
             setting.forget(snapshot)
@@ -195,7 +198,7 @@ class MirrorControl:
         return row
 
     def _mark_returned(self, row: MirrorRow, own: Mark) -> bool:
-        """Act like `_mark_stopped` after an earlier stop, but refuse a mirror with commits that the journal lacks."""
+        """Act like `_mark_stopped` after an earlier stop, but reject a mirror with commits that the journal lacks."""
         with contextlib.suppress(OSError, CorruptRecordError), MirrorFiles(row.directory) as mirror:
             self._mirror.lock(mirror)
             _, last = mirror.read_headers()
@@ -233,7 +236,9 @@ def check_missing_journal(journal: str, directory: str) -> None:
             raise JournalUnavailableError(journal, "it is missing, but its mirror exists", advice=advice)
         _check_new_mirror(journal, directory, 0)
     except JournalUnavailableError:
-        if not paths.has_journal(journal):  # Otherwise another process has just created both.
+        # Another process may have created both the journal and its mirror since our caller found no journal. Look
+        # again, or we would report that new journal as lost.
+        if not paths.has_journal(journal):
             raise
 
 
@@ -256,7 +261,7 @@ def _check_new_mirror(journal: str, directory: str, journal_bytes: int) -> None:
 
 
 def find_problem(environment: Environment) -> str | None:
-    """Return why the mirror refuses writes or does not protect the journal, with advice. This takes no lock."""
+    """Return why the mirror rejects writes or does not protect the journal, with advice. This takes no lock."""
     journal = environment.directory
     try:
         row = environment.run(setting.read)
@@ -282,7 +287,10 @@ def _examine(environment: Environment, row: MirrorRow) -> str | None:
     own = environment.run(setting.read_mark)
     with MirrorFiles(row.directory, writable=True) as mirror:
         older, last = mirror.read_headers()
-        if environment.run(setting.read_mark) == own:  # Otherwise a commit has just compared the marks.
+        # We hold no lock. If a writer committed between our reads of the journal's mark and the mirror's, the journal
+        # could look rolled back. Only compare them if our mark is unchanged. Otherwise that writer has just compared
+        # them itself.
+        if environment.run(setting.read_mark) == own:
             writer.check_marks(row, own, last)
         mirror.check_size(last)
     if mirror_format.is_stopped(row.directory):

@@ -160,7 +160,9 @@ class MirrorFiles:
         for descriptor in self.descriptors:
             try:
                 marks.append(_read_mark(descriptor, 0))
-            except CorruptRecordError:  # A read can see a part of a concurrent write.
+            except CorruptRecordError:
+                # This may be a torn read: if a writer was replacing the header, we saw parts of both versions. Read it
+                # again before reporting a healthy mirror as corrupt.
                 marks.append(_read_mark(descriptor, 0))
         older, last = sorted(marks)
         if marks[last.file] != last:
@@ -223,7 +225,9 @@ class MirrorFiles:
         try:
             if size < end:
                 files.write_zeros(descriptor, size, end + _STEP_BYTES)
-            files.flush_data(descriptor)  # Another process may have extended the file, and died before its flush.
+            # Flush even if the file was long enough. Another process may have extended it and died before its flush. A
+            # power cut could then leave our header pointing past the end, and the mirror unusable.
+            files.flush_data(descriptor)
         except OSError as error:
             if error.errno not in files.NO_SPACE:
                 raise

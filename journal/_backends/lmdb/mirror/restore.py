@@ -117,12 +117,15 @@ def _take_over(mirror: MirrorFiles, last: Mark, path: str, snapshot: Snapshot) -
     if row is None:
         raise corrupt("the setting is missing")
     row = setting.relocate(row, journal=path, directory=mirror.directory)
-    if mirror.read_headers()[-1] != last:  # A file system can be mounted without locks between hosts.
+    # Some mounts don't share locks between hosts, so the original service may have committed while we were copying. Our
+    # copy lacks those commits, and taking over would overwrite them in the mirror.
+    if mirror.read_headers()[-1] != last:
         raise JournalBusyError(path, None, "its mirror is being written to", "stop the service, then retry")
     own = setting.read_mark(snapshot)
     if last.file != own.file:  # Withdraw a torn frame that the next one would not replace.
         mirror.write_header(last.file, own)
     snapshot.changes = {}
     owners.forget_all(snapshot)
-    # The new timeline keeps the original from writing if it comes back.
+    # The original journal may come back after this restore. A new timeline makes its next commit fail. Otherwise it
+    # could take our frame for its own, and two journals would write to one mirror.
     writer.take_over(snapshot, mirror, row, own._replace(timeline=os.urandom(8)))

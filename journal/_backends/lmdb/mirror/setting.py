@@ -84,7 +84,7 @@ def forget(snapshot: Snapshot) -> None:
 
 
 def relocate(row: MirrorRow, *, journal: str, directory: str) -> MirrorRow:
-    """Return the setting with new paths. Refuse while an old path has its files, because the new one is then a copy."""
+    """Return the setting with new paths. Raise while an old path has its files, because the new one is then a copy."""
     for old, new, name in (row.journal, journal, paths.DATA_FILE), (row.directory, directory, FILE_NAMES[0]):
         if not is_same_path(old, new) and os.path.exists(os.path.join(old, name)):
             advice = f"only if {new!r} is to replace it permanently, rename or unmount it, then retry"

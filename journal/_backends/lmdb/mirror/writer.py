@@ -233,7 +233,9 @@ def catch_up(snapshot: Snapshot, mirror: MirrorFiles, row: MirrorRow, own: Mark,
     if frame is None:
         mirror.write_header(last.file, own)
         return False
-    # The frame's writer may not have flushed it. If its flush has failed, another one alone would write nothing.
+    # The frame's writer may have died before flushing it. If we committed the frame and the power then failed, the
+    # mirror would be behind the journal. Write it again first, because after a failed flush, another flush alone would
+    # write nothing.
     mirror.write_frame(frame)
     mirror.write_header(last.file, last)
     setting.redo(snapshot, frame.changes(), last)
