@@ -226,7 +226,7 @@ class MemoryStore(_store.Store):
         )
 
     def backup(self, directory: str) -> NoReturn:
-        raise TypeError("an in-memory journal cannot be backed up; open a journal in a directory")
+        raise TypeError("an in-memory journal cannot be backed up. Open a journal in a directory")
 
     def vacuum(self) -> int:
         return 0

@@ -238,4 +238,4 @@ def check_complete(location: str, mark: MoveRow | None) -> None:
 
 def occupied(location: str) -> FileExistsError:
     """Return the error for a target that cannot be overwritten."""
-    return FileExistsError(errno.EEXIST, "the target contains a journal; choose a new directory or schema", location)
+    return FileExistsError(errno.EEXIST, "the target contains a journal. Choose a new directory or schema", location)

@@ -44,7 +44,7 @@ FINDINGS_MAX: Final = 10_000
 PAGE_ROWS: Final = 2_048
 """Large enough that a page usually holds both the intent and the outcome of an effect, which saves a lookup."""
 
-INCOMPLETE: Final = Finding("meta", None, "it is an incomplete copy; run the move or the restore again")
+INCOMPLETE: Final = Finding("meta", None, "it is an incomplete copy. Run the move or the restore again")
 
 _ROW_KEY_BYTES_MAX: Final = 511
 """The limit of LMDB."""

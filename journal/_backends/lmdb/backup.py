@@ -62,7 +62,7 @@ def make_copy(
     """
     source, target = source and os.path.realpath(source), os.path.realpath(target)
     if source and PurePath(target).is_relative_to(source):
-        raise ValueError(f"cannot copy journal {source!r} into itself ({target!r}); choose a directory outside it")
+        raise ValueError(f"cannot copy journal {source!r} into itself ({target!r}). Choose a directory outside it")
     _check_target(target)
     name = os.fsencode(os.path.basename(target))[:_NAME_BYTES_MAX].decode(errors="ignore")
     staging = _Staging(os.path.dirname(target), f".{name}{paths.COPY_DIRECTORY}")
@@ -141,7 +141,7 @@ def _copy_idle_file(path: str, file: BinaryIO) -> None:
 
 
 def _check_target(target: str) -> None:
-    parent, advice = os.path.dirname(target), "choose a new or empty directory"
+    parent, advice = os.path.dirname(target), "Choose a new or empty directory"
     if not os.path.lexists(parent):
         raise FileNotFoundError(errno.ENOENT, "cannot create the copy: parent directory does not exist", parent)
     if not os.path.isdir(parent):
@@ -149,9 +149,9 @@ def _check_target(target: str) -> None:
     if os.path.isdir(target):
         if names := paths.list_directory(target) - {paths.COPY_DIRECTORY}:
             found = "a journal" if paths.DATA_FILE in names else f"other files ({min(names)!r})"
-            raise FileExistsError(errno.EEXIST, f"the target contains {found}; {advice}", target)
+            raise FileExistsError(errno.EEXIST, f"the target contains {found}. {advice}", target)
     elif os.path.lexists(target):
-        raise FileExistsError(errno.EEXIST, f"the target is a file; {advice}", target)
+        raise FileExistsError(errno.EEXIST, f"the target is a file. {advice}", target)
 
 
 class _Staging:
@@ -195,7 +195,7 @@ class _Staging:
         if not os.path.samestat(self._lock.status, os.stat(self.directory)):
             return False
         if others := set(os.listdir(self.directory)) - {paths.DATA_FILE}:
-            message = f"the staging directory contains other files ({min(others)!r}); move them, then retry"
+            message = f"the staging directory contains other files ({min(others)!r}). Move them, then retry"
             raise FileExistsError(errno.EEXIST, message, self.directory)
         if os.path.lexists(self.file):
             os.unlink(self.file)

@@ -311,7 +311,7 @@ class SharedEnvironment(Environment):
         self._lock_path = os.path.join(directory, paths.LMDB_LOCK_FILE)
         identity = paths.identity_of(self.path)
         if any(other.identity == identity and other is not self for other in _environments):
-            raise JournalUsageError(directory, "is already open in this process; share that handle or close it first")
+            raise JournalUsageError(directory, "is already open in this process. Share that handle or close it first")
         if not descriptors:
             self._open_lock_files()
         if paths.DATA_FILE in descriptors:
@@ -378,7 +378,7 @@ class SharedEnvironment(Environment):
             self.directory,
             locks.first_byte_holder(self._lock_path, locks.SHARED),
             f"{paths.LMDB_LOCK_FILE} is in use for another data file",
-            "close both journals and reopen this one; do not replace or hard-link the files of an open journal",
+            "close both journals and reopen this one. Do not replace or hard-link the files of an open journal",
         )
 
     def check_files(self) -> None:

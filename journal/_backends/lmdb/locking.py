@@ -114,7 +114,7 @@ def bind_to_lock_file(directory: str, data_descriptor: int) -> None:
     except FileNotFoundError:
         return
     if not lock_for_group(data_descriptor, device << 32 ^ inode):
-        advice = "close it there; do not delete lock files, hard-link the data file or mount it without its directory"
+        advice = "close it there. Do not delete lock files, hard-link the data file or mount it without its directory"
         raise JournalBusyError(directory, None, "the data file is open with other lock files", advice)
 
 

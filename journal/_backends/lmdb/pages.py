@@ -87,8 +87,8 @@ def verify_directory(directory: str) -> Iterator[Finding]:
             last_message = f" ({line})"
     problem = f"the verifying process {ending}{last_message}"
     if STARTED not in lines:
-        advice = "set sys.executable to a Python that can import journal"
-        raise ChildProcessError(errno.ECHILD, f"{problem}; {advice}", directory)
+        advice = "Set sys.executable to a Python that can import journal"
+        raise ChildProcessError(errno.ECHILD, f"{problem}. {advice}", directory)
     return iter(findings if FINISHED in lines else [*findings, Finding("file", None, problem)])
 
 

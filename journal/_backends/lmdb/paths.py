@@ -79,7 +79,7 @@ def check_reader_access(directory: str) -> None:
     if not os.path.exists(path):
         path = directory
     if not os.access(path, os.W_OK):
-        message = f"readers also need write access to {LMDB_LOCK_FILE}; grant it, or restore a copy elsewhere"
+        message = f"readers also need write access to {LMDB_LOCK_FILE}. Grant it, or restore a copy elsewhere"
         raise PermissionError(errno.EACCES, message, directory)
 
 
@@ -153,7 +153,7 @@ def check_filesystem(directory: str) -> None:
     """Raise `JournalUsageError` for a network file system."""
     mount = files.mount_of(directory)
     if mount.is_network:
-        reason = f"is on a network file system ({mount.kind}), where file locks are unreliable; move it to a local disk"
+        reason = f"is on a network file system ({mount.kind}), where file locks are unreliable. Move it to a local disk"
         raise JournalUsageError(directory, reason)
 
 

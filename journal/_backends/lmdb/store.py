@@ -97,7 +97,7 @@ class LmdbStore(_store.Store):
                         mirror_control.check_missing_journal(directory, mirror)
                     if readonly or not create:
                         message = (
-                            "no journal found; check the path, and that its volume is mounted; if the service is new, "
+                            "no journal found. Check the path, and that its volume is mounted. If the service is new, "
                             "create its journal once with `journal store migrate --create PATH`"
                         )
                         raise FileNotFoundError(errno.ENOENT, message, directory)
@@ -449,7 +449,7 @@ class LmdbStore(_store.Store):
         """Reject an operation that changes rows outside a commit, if the journal has a mirror."""
         if self.has_mirror():
             stop = mirror_setting.command("stop-mirror", self.location, "--forget")
-            raise JournalUsageError(self.location, f"cannot be {participle} while it has a mirror; first run {stop}")
+            raise JournalUsageError(self.location, f"cannot be {participle} while it has a mirror. First run {stop}")
 
     def _write_locked(self, body: Callable[..., T], *arguments: Any) -> T:
         try:

@@ -82,7 +82,7 @@ class PostgresBatch(msgspec.Struct):
         values = [value for _, value in write.rows if value]
         size = sum(map(len, [*bodies, *values, rewrites]))
         if size > _WRITE_BYTES_MAX:
-            raise WriteTooLargeError("a write to PostgreSQL is limited to 100 MB; split it into parts")
+            raise WriteTooLargeError("a write to PostgreSQL is limited to 100 MB. Split it into parts")
 
         number = self._count
         if not number or not self._stages[-1].add(number, write, bodies):

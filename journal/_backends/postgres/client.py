@@ -257,12 +257,12 @@ class Client:
         if error.code in (HISTORY_LOST, HANDLE_INVALID, NO_SCHEMA):
             return JournalClosedError(location, str(error))
         if error.code == NO_PRIVILEGE:
-            advice = "ask its owner to run CALL :schema.grant_access('<role>', 'writer'), or the same with 'reader'"
+            advice = "Ask its owner to run CALL :schema.grant_access('<role>', 'writer'), or the same with 'reader'"
             if re.search("pg_control_system|pg_walfile_name|pg_current_wal_lsn", str(error)):
                 advice = (
-                    "grant it, or pass failover='unchecked' and run `journal store restore --mark` after every failover"
+                    "Grant it, or pass failover='unchecked' and run `journal store restore --mark` after every failover"
                 )
-            return PermissionError(f"cannot use journal {location!r}: {error}; {self.address.qualify(advice)}")
+            return PermissionError(f"cannot use journal {location!r}: {error}. {self.address.qualify(advice)}")
         return JournalUnavailableError(location, str(error))
 
     def disconnect(self) -> None:

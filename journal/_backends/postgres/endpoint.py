@@ -188,6 +188,6 @@ class PostgresEndpoint:
                 raise JournalBusyError(self.location, None, str(error), "retry when that has ended") from None
             if error.code == NO_PRIVILEGE:
                 raise PermissionError(
-                    f"cannot move or restore {self.location!r}: {error}; use the role that owns the schema"
+                    f"cannot move or restore {self.location!r}: {error}. Use the role that owns the schema"
                 ) from None
             raise schema.migration_error(self._client, error) from None

@@ -31,31 +31,31 @@ def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Insert an entry with psycopg, SQLAlchemy or Django, and return its ID."""
     sql, parameters = _statement(store, entry)
     if isinstance(connection, psycopg.Connection):
-        _check("postgresql", _commits_at_once(connection), "use `with connection.transaction():`")
+        _check("postgresql", _commits_at_once(connection), "Use `with connection.transaction():`")
         with psycopg.Cursor(connection, row_factory=scalar_row) as cursor:
             return int(cursor.execute(sql, parameters, prepare=False).fetchall()[0])
     if is_instance(connection, "sqlalchemy.orm", "Session", "scoped_session"):
         connection = connection.connection()
     if is_instance(connection, "sqlalchemy", "Connection"):
         is_autocommit = getattr(connection.connection.dbapi_connection, "autocommit", False)
-        _check(connection.dialect.name, is_autocommit, "use an isolation level other than AUTOCOMMIT")
+        _check(connection.dialect.name, is_autocommit, "Use an isolation level other than AUTOCOMMIT")
         statement = sys.modules["sqlalchemy"].text(sql % {name: f":{name}" for name in parameters})
         return int(connection.scalar(statement, parameters))
     if django_connections.is_connection(connection):
-        _check(connection.vendor, connection.get_autocommit(), "use `with transaction.atomic():`")
+        _check(connection.vendor, connection.get_autocommit(), "Use `with transaction.atomic():`")
         with connection.cursor() as cursor:
             cursor.execute(sql, parameters)
             return int(cursor.fetchall()[0][0])
     raise TypeError(
         "connection must be a psycopg 3 Connection, a SQLAlchemy Connection or Session, or a Django connection, "
-        f"not {type(connection).__name__}; for an async one, use AsyncJournal.enqueue"
+        f"not {type(connection).__name__}. For an async one, use AsyncJournal.enqueue"
     )
 
 
 async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Act like `insert` on an asyncio connection."""
     if isinstance(connection, psycopg.AsyncConnection):
-        _check("postgresql", _commits_at_once(connection), "use `async with connection.transaction():`")
+        _check("postgresql", _commits_at_once(connection), "Use `async with connection.transaction():`")
         async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
             await cursor.execute(*_statement(store, entry), prepare=False)
             return int((await cursor.fetchall())[0])
@@ -65,7 +65,7 @@ async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) 
         return int(await connection.run_sync(lambda inner: insert(store, inner, entry)))
     raise TypeError(
         "connection must be a psycopg AsyncConnection, or a SQLAlchemy AsyncConnection or AsyncSession, "
-        f"not {type(connection).__name__}; for a blocking one, use Journal.enqueue"
+        f"not {type(connection).__name__}. For a blocking one, use Journal.enqueue"
     )
 
 
@@ -98,4 +98,4 @@ def _check(vendor: str, is_autocommit: bool, advice: str) -> None:
     if vendor != "postgresql":
         raise ValueError(f"connection must be to the journal's PostgreSQL database, not to {vendor}")
     if is_autocommit:
-        raise ValueError(f"connection is in autocommit mode outside a transaction; {advice}")
+        raise ValueError(f"connection is in autocommit mode outside a transaction. {advice}")

@@ -80,7 +80,7 @@ def open_schema(client: Client, *, readonly: bool, create: bool) -> tuple[Any, b
     is_new = header is None
     if is_new:
         if readonly or not create:
-            message = "the schema does not contain a journal; check the URL, or create one with `journal store migrate`"
+            message = "the schema does not contain a journal. Check the URL, or create one with `journal store migrate`"
             raise FileNotFoundError(errno.ENOENT, message, client.address.location)
         create_schema(client)
         header = read_header(client)
@@ -163,9 +163,9 @@ def read_header(client: Client, *, readonly: bool = False) -> Any:
         (server,) = client.select(_INSPECT)
     except JournalUnavailableError as error:  # libpq provides no SQLSTATE for a failed connection
         if re.search("authentication failed|no password|pg_hba|permission denied|role .* not exist", error.reason):
-            raise PermissionError(f"cannot open journal {location!r}: {error.reason}; check the credentials") from None
+            raise PermissionError(f"cannot open journal {location!r}: {error.reason}. Check the credentials") from None
         if re.search("database .* does not exist", error.reason):
-            raise FileNotFoundError(errno.ENOENT, "the database does not exist; create it first", location) from None
+            raise FileNotFoundError(errno.ENOENT, "the database does not exist. Create it first", location) from None
         raise
     needs_fsync = client.address.fsync == "required" and not readonly
     for is_unusable, reason, advice in (
@@ -193,12 +193,12 @@ def _check_private(client: Client) -> None:
     for row in client.select(_UNTRUSTED):
         if row["problem"] == "privilege":
             problem = f"{row['role']} can create objects in its schema"
-            advice = client.address.qualify(f"run REVOKE CREATE ON SCHEMA :schema FROM {row['role']}")
+            advice = client.address.qualify(f"Run REVOKE CREATE ON SCHEMA :schema FROM {row['role']}")
         else:
             problem = f"its schema has a routine that belongs to {row['role']}"
-            advice = "review and drop that routine"
+            advice = "Review and drop that routine"
         raise PermissionError(
-            f"cannot use journal {client.address.location!r}: {problem}; {advice}, or use another schema"
+            f"cannot use journal {client.address.location!r}: {problem}. {advice}, or use another schema"
         )
 
 
@@ -220,7 +220,7 @@ def migration_error(client: Client, error: StatementError) -> Exception:
     location = client.address.location
     if error.code == NO_PRIVILEGE:
         return PermissionError(
-            f"cannot create or migrate journal {location!r}: {error}; "
+            f"cannot create or migrate journal {location!r}: {error}. "
             "`journal store migrate`, `restore` and `move` need a role that owns the schema and its objects, "
             "or the CREATE privilege on the database if the schema is new"
         )

@@ -252,7 +252,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
         return max(before - self.sizes()[2], 0)
 
     def reindex(self) -> NoReturn:
-        raise TypeError("reindex works only on an LMDB journal; to repair a journal on PostgreSQL, restore a backup")
+        raise TypeError("reindex works only on an LMDB journal. To repair a journal on PostgreSQL, restore a backup")
 
 
 @dataclass

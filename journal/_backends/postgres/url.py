@@ -77,7 +77,7 @@ def parse_url(url: str, schema: str | None = None, failover: str | None = None, 
         elif options[name] in (None, unquote(value)):
             options[name] = unquote(value)
         else:
-            raise ValueError(f"{name}={options[name]!r} differs from the {name} in the URL; give only one of them")
+            raise ValueError(f"{name}={options[name]!r} differs from the {name} in the URL. Give only one of them")
 
     parameters: dict[str, Any] | None = None
     # After a wrong separator, as in `/shop&password=...`, the password would be part of a name that messages show.
@@ -87,7 +87,7 @@ def parse_url(url: str, schema: str | None = None, failover: str | None = None, 
             parameters = conninfo_to_dict(f"postgresql://{base}?{'&'.join(others)}")
     if parameters is None or not re.fullmatch(r"(\d{0,5},)*\d{0,5}", parameters.get("port", "")):
         raise ValueError(
-            "invalid PostgreSQL URL; use postgresql://user:password@host:port/database?schema=name, check the names "
+            "invalid PostgreSQL URL. Use postgresql://user:password@host:port/database?schema=name, check the names "
             "of the query parameters, and percent-encode any of @ / ? & % in a value"
         )
 

@@ -109,7 +109,7 @@ def test_django_enqueues_only_inside_atomic(postgres_server: str, postgres_url: 
     done = subprocess.run(
         [sys.executable, "-c", DJANGO, postgres_server, postgres_url], capture_output=True, text=True, check=False
     )
-    assert "outside a transaction; use `with transaction.atomic():`" in done.stderr
+    assert "outside a transaction. Use `with transaction.atomic():`" in done.stderr
     assert sql(postgres_url, "SELECT stream, op_id, data, reason FROM outbox") == [("orders", "committed", 1, None)]
 
 

@@ -54,7 +54,7 @@ class MirrorControl:
             return _describe_stop(self._journal, row)
         if not setting.is_same_path(row.directory, directory):
             record_move = setting.command("start-mirror", self._journal, directory)
-            advice = f"pass that; {setting.copy_advice(self._journal)}; if you have moved the mirror, run {record_move}"
+            advice = f"pass that. {setting.copy_advice(self._journal)}. If you have moved the mirror, run {record_move}"
             raise JournalUnavailableError(self._journal, f"its mirror is {row.directory!r}", advice=advice)
         return self._finish_start(directory, lambda *_: None)
 
@@ -132,7 +132,7 @@ class MirrorControl:
         while not self._write(self._advance_first_copy):
             report(min(self._mirror.mark.end, total), total)
         if os.stat(directory).st_dev == os.stat(self._journal).st_dev:
-            return f"the mirror {directory!r} is on the same device as the journal; check that its volume is mounted"
+            return f"the mirror {directory!r} is on the same device as the journal. Check that its volume is mounted"
         return None
 
     def _advance_first_copy(self, snapshot: Snapshot) -> bool:
@@ -208,7 +208,7 @@ class MirrorControl:
                 return self._mark_stopped(row)
             reason = f"its mirror is stopped, but {row.directory!r} has another history, which ends at {last.time}"
             restore = setting.restore_advice(row.directory, self._journal, last)
-            advice = f"if this journal was rolled back, move it aside, {restore}; otherwise move those files elsewhere"
+            advice = f"if this journal was rolled back, move it aside, {restore}. Otherwise move those files elsewhere"
             raise JournalUnavailableError(self._journal, reason, advice=advice)
         return False
 
@@ -221,10 +221,10 @@ def _wait_for_file_system(directory: str) -> None:
 def check_paths(journal: str, directory: str) -> None:
     """Reject a mirror that cannot work for the journal at a path."""
     if not system.SEES_SHARED_LOCKS:
-        raise JournalUsageError(journal, "cannot have a mirror on this platform, which lacks the locks; use RAID 1")
+        raise JournalUsageError(journal, "cannot have a mirror on this platform, which lacks the locks. Use RAID 1")
     one, other = PurePath(os.path.realpath(journal)), PurePath(os.path.realpath(directory))
     if one.is_relative_to(other) or other.is_relative_to(one):
-        raise ValueError(f"the mirror {directory!r} overlaps the journal; choose a directory on another disk")
+        raise ValueError(f"the mirror {directory!r} overlaps the journal. Choose a directory on another disk")
 
 
 def check_missing_journal(journal: str, directory: str) -> None:
@@ -232,7 +232,7 @@ def check_missing_journal(journal: str, directory: str) -> None:
     try:
         if has_mirror(directory):
             restore = setting.restore_advice(directory, journal, mirror_format.read_last_mark(directory))
-            advice = f"mount the journal's volume; if that is lost, {restore}"
+            advice = f"mount the journal's volume. If that is lost, {restore}"
             raise JournalUnavailableError(journal, "it is missing, but its mirror exists", advice=advice)
         _check_new_mirror(journal, directory, 0)
     except JournalUnavailableError:
@@ -252,8 +252,8 @@ def _check_new_mirror(journal: str, directory: str, journal_bytes: int) -> None:
     if names.difference(FILE_NAMES) or has_mirror(directory):
         reason = f"a new mirror needs an empty directory, and {directory!r} has files"
         advice = (
-            "if they are the mirror of a lost journal, restore that instead, because this one lacks its writes; "
-            "to continue with this journal as it is, choose another directory, or keep the files elsewhere if no "
+            "if they are the mirror of a lost journal, restore that instead, because this one lacks its writes. "
+            "To continue with this journal as it is, choose another directory, or keep the files elsewhere if no "
             "other journal uses them"
         )
         raise JournalUnavailableError(journal, reason, advice=advice)
@@ -296,18 +296,18 @@ def _examine(environment: Environment, row: MirrorRow) -> str | None:
     if mirror_format.is_stopped(row.directory):
         raise mirror_format.corrupt(f"the file {STOPPED_FILE} shows that it was stopped")
     if paths.is_disk_full(row.directory):
-        return f"the disk of the mirror {row.directory!r} is nearly full; free some space"
+        return f"the disk of the mirror {row.directory!r} is nearly full. Free some space"
     if environment.run(writer.is_copy_stuck, row):
-        return f"a corrupt row of the journal cannot be copied to the mirror; run {setting.command('verify', journal)}"
+        return f"a corrupt row of the journal cannot be copied to the mirror. Run {setting.command('verify', journal)}"
     if not (older.has_base or last.has_base):
         finish = setting.command("start-mirror", journal, row.directory)
-        return f"the first copy to the mirror is unfinished; unless it is still running, run {finish}"
+        return f"the first copy to the mirror is unfinished. Unless it is still running, run {finish}"
     return None
 
 
 def _describe_stop(journal: str, row: MirrorRow) -> str:
     return (
-        f"the mirror {row.directory!r} is stopped; to start it again, move any files in it elsewhere and run "
-        f"{setting.command('start-mirror', journal, row.directory)}; to do without one, remove the option mirror= "
+        f"the mirror {row.directory!r} is stopped. To start it again, move any files in it elsewhere and run "
+        f"{setting.command('start-mirror', journal, row.directory)}. To do without one, remove the option mirror= "
         f"and run {setting.command('stop-mirror', journal, '--forget')}"
     )

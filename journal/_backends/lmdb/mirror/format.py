@@ -280,5 +280,5 @@ def read_last_mark(directory: str) -> Mark:
 
 def corrupt(problem: str) -> CorruptRecordError:
     """Return the error for a damaged mirror."""
-    advice = "if the journal is intact, stop this mirror and start one in an empty directory; if not, restore a backup"
+    advice = "if the journal is intact, stop this mirror and start one in an empty directory. If not, restore a backup"
     return CorruptRecordError(None, f"in the mirror, {problem}", advice=advice)

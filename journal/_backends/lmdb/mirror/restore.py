@@ -58,7 +58,7 @@ def open_source(directory: str, path: str, *, lossless: bool) -> Iterator[Restor
             if is_stopped(directory):
                 problem = f"the mirror {directory!r} was stopped, so the journal may have later writes"
                 raise ValueError(
-                    f"{problem}; restore it as a backup, with {setting.command('restore', directory, path)}"
+                    f"{problem}. Restore it as a backup, with {setting.command('restore', directory, path)}"
                 )
         older, last = mirror.read_headers()
         if torn := _describe_torn_frame(mirror, last):
@@ -71,8 +71,8 @@ def _describe_torn_frame(mirror: MirrorFiles, last: Mark) -> str | None:
     if not last.number or mirror.read_frame(last):
         return None
     return (
-        f"the mirror's last commit, from {last.time}, is incomplete, and a restore leaves it out; after a power cut "
-        "that is harmless, because it was not acknowledged; otherwise check the work of that moment"
+        f"the mirror's last commit, from {last.time}, is incomplete, and a restore leaves it out. After a power cut "
+        "that is harmless, because it was not acknowledged. Otherwise check the work of that moment"
     )
 
 

@@ -104,7 +104,7 @@ def command(*words: str) -> str:
 
 def copy_advice(journal: str) -> str:
     """Return the advice for a journal that cannot use its mirror because it may not be the original."""
-    return f"if this journal is a copy or comes from a snapshot, run {command('restore', '--mark', journal)}"
+    return f"If this journal is a copy or comes from a snapshot, run {command('restore', '--mark', journal)}"
 
 
 def restore_advice(directory: str, journal: str, last: Mark) -> str:

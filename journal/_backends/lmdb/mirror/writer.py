@@ -256,7 +256,7 @@ def check_original(journal: str, row: MirrorRow) -> None:
     """Raise `JournalUnavailableError` unless a journal is at the path in its setting."""
     if not setting.is_same_path(row.journal, journal):
         record_move = setting.command("start-mirror", journal, row.directory)
-        advice = f"open it by that path; {setting.copy_advice(journal)}; if you have moved it, run {record_move}"
+        advice = f"open it by that path. {setting.copy_advice(journal)}. If you have moved it, run {record_move}"
         raise JournalUnavailableError(journal, f"its mirror belongs to the journal at {row.journal!r}", advice=advice)
 
 
@@ -274,7 +274,7 @@ def check_marks(row: MirrorRow, own: Mark, last: Mark) -> None:
             f"while the journal's ends at {own.time}"
         )
         advice = (
-            "if a restore has replaced this journal, use the restored one, or repeat the restore; if this journal is "
+            "if a restore has replaced this journal, use the restored one, or repeat the restore. If this journal is "
             f"the right one, move the mirror's files elsewhere and run {setting.command('stop-mirror', row.journal)}"
         )
         raise JournalUnavailableError(row.journal, reason, advice=advice)
@@ -283,8 +283,8 @@ def check_marks(row: MirrorRow, own: Mark, last: Mark) -> None:
             f"it ends at {own.time} and lacks {last.number - own.number} commits of its mirror, as after a rollback"
         )
         advice = (
-            f"to get them back, move the journal aside, {setting.restore_advice(row.directory, row.journal, last)}; "
-            f"to give them up, run {setting.command('restore', '--mark', row.journal)}"
+            f"to get them back, move the journal aside, {setting.restore_advice(row.directory, row.journal, last)}. "
+            f"To discard them, run {setting.command('restore', '--mark', row.journal)}"
         )
         raise JournalUnavailableError(row.journal, reason, advice=advice)
     if last.number < own.number:
@@ -297,8 +297,8 @@ def outage_error(
     """Return the error for a mirror that is missing, failing or damaged."""
     problem = cause.reason if isinstance(cause, CorruptRecordError) else cause
     advice = (
-        f"mount or repair it; {setting.copy_advice(journal)}; "
-        f"otherwise, to continue without the mirror, run {setting.command('stop-mirror', journal)}"
+        f"mount or repair it. {setting.copy_advice(journal)}. "
+        f"Otherwise, to continue without the mirror, run {setting.command('stop-mirror', journal)}"
     )
     reason = f"its mirror {directory!r} cannot be used ({problem})"
     return JournalUnavailableError(journal, reason, may_have_committed, advice, directory)
