@@ -866,7 +866,7 @@ def test_mismatched_keys_require_key_of(only_crash: Callable[[int], None]) -> No
             is_paid = isinstance(charge, journal.Accepted)
             j.run_effect("mail", lambda: mailer.deliver("<mail>") if is_paid else "skipped")
 
-    with pytest.raises(RuntimeError, match=r"effect 'mail', and no effect matches '<mail>'; .* `key_of`"):
+    with pytest.raises(RuntimeError, match=r"effect 'mail', and no effect matches '<mail>'\. .* `key_of`"):
         crash_points(scenario, bank, mailer)
     report = crash_points(scenario, bank, mailer, key_of=lambda key: key.strip("<>"))
 
