@@ -191,7 +191,8 @@ class Supervisor:
                 if due <= time.monotonic():
                     worker.resume()
             victim = self.rng.choice(self.workers)
-            if crash_points and self.rng.choice([True, False]):
+            is_aimed = bool(crash_points) and self.rng.choice([True, False])
+            if is_aimed:
                 self.site.crash_points.arm(self.rng.choice(crash_points))
             elif self.rng.random() >= suspend_share:
                 victim.kill_and_restart()
