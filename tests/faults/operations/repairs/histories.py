@@ -41,7 +41,8 @@ KILL_SHARE = 0.05
 KILL_DELAY_SECONDS_MAX = 0.003  # Long enough to record an outcome, and to save the cursor.
 SLOW_CALLS_MAX = 2  # for each shift, because each adds an event
 SLOW_POLLS = 12  # Usually long enough for a consumer to start a new event.
-FIRST_POLLS_MAX = 6_000  # The first call of a history waits until that has happened.
+FIRST_POLLS_MAX = 6_000  # The first call of the scenario "slow call" waits until that has happened.
+SLOW_CALL_SHIFT = Shift("consumer", concurrency=8, timeout=None, effects_min=1)
 
 Service = Callable[[str, Clock], None]
 
@@ -110,7 +111,7 @@ class History:
             self._reach_in_doubt_limit()
         else:
             self._append("a")
-            self._work(Shift("consumer", concurrency=8, timeout=None, effects_min=1), has_faults=True)
+            self._work(SLOW_CALL_SHIFT, has_faults=True)
         for _ in range(SHIFTS):
             self._work_and_repair(self._random_shift())
 
@@ -173,7 +174,7 @@ class History:
         while isinstance(request := self._service.receive(), Request):
             if shift.route == "consumer":  # Beside `recover`, a new event may start without any reading on.
                 self._note_reading_on(request)
-            if has_faults and shift.route != "recover" and shift.concurrency > 1 and self._delay(request):
+            if has_faults and shift.route != "recover" and shift.concurrency > 1 and self._delay(request, shift):
                 self._service.send(Response.PENDING)
                 continue
             fate = "succeed"
@@ -209,7 +210,7 @@ class History:
         model.trace.append(f"shift {shift} at {self._clock.ahead_seconds} s")
         self._service.send((shift, self._clock.ahead_seconds))
 
-    def _delay(self, request: Request) -> bool:
+    def _delay(self, request: Request, shift: Shift) -> bool:
         """Return whether a call has to go on. Append an event during each of a shift's first calls."""
         if call := self._slow_calls.get(request):
             call.polls_left -= 1
@@ -217,8 +218,9 @@ class History:
         if len(self._slow_calls) == SLOW_CALLS_MAX:
             return False
         self.model.trace.append(f"slow {self.model.events[request.position].name}.{request.step}")
-        is_first_call = len(self.model.events) == 1
-        if is_first_call:
+        # In a random shift, the consumer may stop first, or the new event may have to wait in the same stream.
+        must_read_on = shift == SLOW_CALL_SHIFT and not self._slow_calls
+        if must_read_on:
             self._slow_calls[request] = SlowCall(self._append("b"), FIRST_POLLS_MAX)
         else:
             stream = self._random.choice("abcdef")  # Half of these streams have no backlog to wait for.
