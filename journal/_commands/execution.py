@@ -68,7 +68,7 @@ SCRIPT_MODULES: Final = frozenset({"__main__", "__mp_main__"})
 
 
 class Transaction:
-    """The first argument of a command, with which it loads states, and reads and appends events. See `Journal.execute`.
+    """The first argument of a command, which lets you load states and read and append events. See `Journal.execute`.
 
     Use it only in the command's own thread. Its methods raise `RuntimeError` once the command has ended.
     """
@@ -83,9 +83,10 @@ class Transaction:
     def load(self, stream: str) -> Any:
         """Return a copy of a stream's state, including the events that this command has appended so far.
 
-        If another writer changes the stream before the commit, the command runs again. On PostgreSQL, the first run can
-        get a cached state that is already out of date. That run's events or exception are then discarded too.
-        If such a run makes hundreds of calls of `load` or `read`, one of them raises an exception to end it early.
+        If another writer changes the stream before the commit, your command runs again. On PostgreSQL, the first run
+        may see a stale cached state, in which case the journal discards that run's events or exception and runs the
+        command again. If a stale run calls `load` or `read` hundreds of times, one of those calls raises an exception
+        to end it early.
 
         The errors are those of `Journal.load`, and `Refused` or `InvalidOperationError` if the reducer raises for one
         of the command's events.
@@ -97,8 +98,8 @@ class Transaction:
 
         The list includes the events that this command has appended so far, whose `position` and `sequence` are 0.
 
-        The command runs again, even if it has raised, if another event with this value is stored before the commit. It
-        also does so if a stream is reset, or if a process that lacks the tag appends an event.
+        If another event with this value is stored before the commit, your command runs again, even if it has raised.
+        The same happens when a stream is reset, or when a process that doesn't declare the tag appends an event.
 
         `limit`, `backwards` and the errors are those of `Journal.read`.
         """
@@ -122,6 +123,8 @@ class Transaction:
 
         Use it for comparisons. If you put it in an event, that event will differ when you repeat the command after a
         restore.
+
+        This property is provisional.
         """
         return timer_rows.to_datetime(self._attempt.now)
 
@@ -141,6 +144,8 @@ class Transaction:
 
         The arguments and errors are those of `Journal.schedule`. It also raises `ValueError` if this command has
         already set that name in the stream, and hasn't cancelled it since.
+
+        This method is provisional.
         """
         self._attempt.schedule(stream, data, name=name, at=at, after=after)
 
@@ -148,6 +153,8 @@ class Transaction:
         """Cancel the timer with a name, or all the timers of a stream, in the same commit as the command's events.
 
         It isn't an error if there is nothing to cancel. A timer that is already due fires before the command runs.
+
+        This method is provisional.
         """
         self._attempt.cancel_timers(stream, name)
 

@@ -59,8 +59,8 @@ class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
     side effects, and must not call a journal. For several kinds of stream, pass a list of reducers, each with a
     `prefix`. Pass `copy`, `prefix` and `events` by keyword.
 
-    The journal saves the state now and then, so that it need not apply all events each time. If you change `version`,
-    `prefix` or the structure of `type`, it computes the state again from the first event.
+    The journal saves a snapshot of the state now and then, so that it doesn't have to replay every event. When you
+    change `version`, `prefix` or the structure of `type`, it recomputes the state from the first event.
 
     Attributes:
         initial: `initial()` returns the state of an empty stream.
@@ -76,11 +76,11 @@ class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
             converted state is never saved, so increase `version` too.
         envelope: If true, `apply` receives an `Envelope`, which has the event with its number, ID, actor and time.
             The journal's `validate` and `authorize` still receive the bare event.
-        copy: By default, each call of `apply` receives a copy of the state, as it would read back from JSON. Pass
-            `False` to compute a large state faster, without a copy for each stored event. `apply` may still modify
-            both arguments, but must return exactly the declared types, with no mutable object that is a constant or is
-            in two places. An append raises `InvalidOperationError` otherwise. Run `journal check` or
-            `verify(deep=True)` before you use it on stored events. Changing `copy` needs no new `version`.
+        copy: By default, each call of `apply` receives a copy of the state, as it would read back from JSON. If your
+            state is large, pass `False` to avoid making a copy for each stored event. `apply` may still modify both
+            arguments, but it must return exactly the declared types, and the state must not contain a mutable object
+            that is a constant or appears twice. Otherwise, appending raises `InvalidOperationError`. Run
+            `verify(deep=True)` before you use this on stored events. You don't need a new `version` to change `copy`.
         prefix: The reducer applies to the streams whose names start with this. If several match, the longest one wins.
         events: The class, or union of classes, that those streams accept. Appending an event that is no instance of it
             raises `InvalidOperationError`. Stored events are not checked.
