@@ -78,33 +78,35 @@ markdown_extensions:
 not_in_nav: |
   /internals/
 nav:
-  - Start:
-      - Home: index.md
+  - Getting started:
+      - Overview: index.md
       - start/recover.md
       - start/state.md
       - start/server.md
       - start/how-it-works.md
-      - start/design.md
       - start/comparison.md
   - Guides:
-      - guides/effects.md
-      - guides/results.md
-      - guides/consumers.md
       - guides/commands.md
+      - guides/effects.md
+      - guides/consumers.md
+      - guides/results.md
       - guides/timers.md
       - guides/read-models.md
-      - guides/webhooks.md
       - guides/testing.md
       - guides/changing-code.md
       - guides/import.md
-      - examples/tickets.md
-      - examples/billing.md
+      - Complete examples:
+          - examples/tickets.md
+          - examples/billing.md
   - Integrations:
       - integrations/web.md
       - integrations/django.md
       - integrations/agents.md
+      - integrations/providers.md
+      - guides/webhooks.md
       - integrations/engines.md
-  - Operate:
+      - integrations/tracing.md
+  - Production:
       - operate/deploy.md
       - operate/go-live.md
       - operate/postgres.md
@@ -112,17 +114,10 @@ nav:
       - operate/monitor.md
       - operate/logs.md
       - operate/incidents.md
-      - operate/back-up.md
       - operate/mirror.md
+      - operate/back-up.md
       - operate/erase.md
   - Reference:
-      - reference/guarantees.md
-      - reference/hazards.md
-      - reference/limits.md
-      - reference/cli.md
-      - reference/errors.md
-      - reference/observability.md
-      - reference/glossary.md
       - Python API:
           - Overview: api/index.md
           - api/journal.md
@@ -136,3 +131,12 @@ nav:
           - api/operations.md
           - api/testing.md
           - api/integrations.md
+      - reference/cli.md
+      - reference/errors.md
+      - reference/observability.md
+      - reference/guarantees.md
+      - reference/hazards.md
+      - reference/limits.md
+      - reference/glossary.md
+      - reference/benchmarks.md
+      - start/design.md

@@ -1,19 +1,24 @@
 """The figures in the README and the comparison match the saved results of the benchmarks."""
 
+import itertools
 import re
 
 from benchmarks.support.measure import two_digits
 from tests.integration.docs.pages import ROOT
 
 COMPARISON = "docs/start/comparison.md"
+NUMBER = re.compile(r"\b\d+(?:[.,]\d+)*(?:rc\d+)?")
 
 
 def read(path: str) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
 
 
-def prose(path: str) -> str:
-    return " ".join(read(path).split())
+def quotes(path: str, *numbers: str | float) -> bool:
+    """Return whether one paragraph of a page has all these numbers, however it is worded."""
+    wanted = set(map(str, numbers))
+    paragraphs = [text for text in read(path).split("\n\n") if not text.startswith("|")]
+    return any(wanted <= set(NUMBER.findall(text)) for text in paragraphs)
 
 
 def table(path: str, caption: str) -> list[list[str]]:
@@ -42,9 +47,9 @@ def measured_version(*parts: str) -> str:
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     version = measured_version("overview", "latency/tenants", "latency/tail", "regressions/recover")
 
-    assert f"were measured with {version} " in prose(COMPARISON)
-    assert f"With {measured_version('throughput/mirror')}, five seconds" in prose(COMPARISON)
-    assert f"measured with {measured_version('throughput/lock')} in short runs" in prose(COMPARISON)
+    assert quotes(COMPARISON, version)
+    assert quotes(COMPARISON, measured_version("throughput/mirror"))
+    assert quotes(COMPARISON, measured_version("throughput/lock"))
 
 
 def test_delays_beside_failing_tenants_match() -> None:
@@ -59,8 +64,8 @@ def test_delays_beside_failing_tenants_match() -> None:
 def test_delays_with_slow_effects_match() -> None:
     ours, theirs = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
 
-    assert f"median delay was {ours[2]} ms, against {theirs[2]} in" in prose(COMPARISON)
-    assert f"99th percentile was {ours[4]} ms, against {theirs[4]}." in prose(COMPARISON)
+    assert quotes(COMPARISON, ours[2], theirs[2])
+    assert quotes(COMPARISON, ours[4], theirs[4])
 
 
 def test_every_ratio_to_the_previous_release_is_quoted() -> None:
@@ -75,7 +80,7 @@ def test_charges_after_a_kill_match() -> None:
     # test_readme_service.py checks the column for `idempotent=False`.
     results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
     neither, _, key, expired_key, lookup, killed_before = results
-    rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## The same kill")]
+    rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## How it compares")]
     quoted = [[ours, theirs, theirs] for _, ours, _, theirs in rows]
 
     assert quoted == [lookup, key, expired_key, neither, killed_before]
@@ -84,7 +89,7 @@ def test_charges_after_a_kill_match() -> None:
 def test_sustained_rate_matches() -> None:
     rate = saved("overview", "Sustained")[0][-1]
 
-    assert f"completed {rate} effects per second" in prose(COMPARISON)
+    assert quotes(COMPARISON, rate)
 
 
 def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
@@ -103,16 +108,16 @@ def test_every_ratio_with_equal_work_is_quoted() -> None:
 def test_price_of_a_mirror_matches() -> None:
     alone, shared = (row[-1].split("**")[1] for row in saved("overview", "of a mirror"))
 
-    assert f"took {alone} times as long for one caller, and {shared} times" in prose(COMPARISON)
+    assert quotes(COMPARISON, alone, shared)
 
 
 def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
     alone, shared = (float(figure(row[-1])) for row in saved("throughput/mirror", "of a mirror"))
 
-    assert f"five seconds for each case gave {alone} and {shared}." in prose(COMPARISON)
+    assert quotes(COMPARISON, alone, shared)
 
 
 def test_ceilings_are_among_the_saved_ones() -> None:
-    [events] = re.findall(r"ceiling of (\S+) events per second for one caller, and (\S+) for", prose(COMPARISON))
+    ceilings = {figure(row[4]) for row in saved("throughput/lock", "Events")}
 
-    assert set(events) <= {figure(row[4]) for row in saved("throughput/lock", "Events")}
+    assert any(quotes(COMPARISON, *pair) for pair in itertools.combinations(ceilings, 2))

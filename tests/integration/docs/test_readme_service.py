@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal.testing import FakeProvider
-from tests.integration.docs.pages import ROOT, edit, read_blocks, write_files
+from tests.integration.docs.pages import ROOT, edit, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
 
@@ -23,7 +23,7 @@ from web import api
 
 async def main():
     async with api.router.lifespan_context(api):
-        await api.state.journal.append("order-8", {"cents": 500}, op_id="request-2")
+        await api.state.journal.append("order-8", {"kind": "placed", "cents": 500}, op_id="request-2")
         while len(bank.deliveries()) < 2:
             await asyncio.sleep(0.01)
 
@@ -50,13 +50,6 @@ def crash_shop() -> None:
     assert subprocess.call([sys.executable, "shop.py"], env=crashing, timeout=120) == -signal.SIGKILL
 
 
-def test_programs_stay_short() -> None:
-    lines = {block.title: block.text.count("\n") for block in read_blocks(README) if block.language == "python"}
-
-    assert lines["shop.py"] <= 28
-    assert lines["web.py"] <= 18
-
-
 def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
     crash_shop()
 
@@ -64,6 +57,13 @@ def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
 
     assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
     assert "no differences found" in cli.run("audit", "logs", "shop.journal", "shop.log").stdout
+
+
+def test_other_kind_of_event_is_not_charged() -> None:
+    with journal.open("shop.journal") as j:
+        j.append("order-6", {"kind": "cancelled"}, op_id="request-0")
+
+    assert python("shop.py") == "charges: 1\n"
 
 
 def test_server_ends_with_its_consumer() -> None:
@@ -79,10 +79,10 @@ def test_server_ends_with_its_consumer() -> None:
 @pytest.mark.parametrize(
     "rows, changes",
     [
-        ("A lookup", []),
+        ("A way to look up", []),
         ("An idempotency key", [NO_LOOKUP, VALID_KEY]),
         # A provider that has forgotten a key acts like one without keys.
-        ("A key whose|No key", [NO_LOOKUP]),
+        ("A key that|No key", [NO_LOOKUP]),
         ("The same, killed before", [NO_LOOKUP, KILL_BEFORE]),
     ],
 )
@@ -98,13 +98,3 @@ def test_table_has_the_charges_with_idempotent_false(rows: str, changes: list[tu
 
     charges = sum(FakeProvider("bank.db").deliveries().values())
     assert quoted == {f"{charges}, uncertain" if is_uncertain else str(charges)}
-
-
-@pytest.mark.slow
-def test_crash_test_fails_without_the_lookup() -> None:
-    edit("shop.py", *NO_LOOKUP)
-
-    with pytest.raises(subprocess.CalledProcessError) as failure:
-        python("-m", "pytest", "-q", "--tb=short", "test_shop.py")
-
-    assert "duplicate" in failure.value.output

@@ -29,7 +29,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a directory with the README's programs and the ticket service, and return it."""
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "README.md")
-    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "test_shop.py", "web.py"]
+    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
     return tmp_path
 
