@@ -58,7 +58,7 @@ def test_delays_beside_failing_tenants_match() -> None:
     _, median, tail, _ = results[0]
 
     assert table(COMPARISON, "### A few failing tenants") == results
-    assert f"within {median} ms, and 99% within {tail} ms" in prose("README.md")
+    assert quotes("README.md", median, tail)
 
 
 def test_delays_with_slow_effects_match() -> None:
