@@ -1,4 +1,4 @@
-"""Rotate the log of "Structured logs and audits" with the real logrotate."""
+"""Rotate the log of "Logging and audits" with the real logrotate."""
 
 import runpy
 import subprocess
