@@ -1,4 +1,4 @@
-"""Call the effects that "Before you go live" only declares."""
+"""Call the effects that "Production checklist" only declares."""
 
 import pathlib
 import subprocess
