@@ -1,4 +1,4 @@
-"""Run the monitoring guide's setup for Sentry with the real SDK."""
+"""Run the tracing guide's setup for Sentry with the real SDK."""
 
 import json
 import os
