@@ -17,8 +17,6 @@ from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, ar
 TABLES = DATA_TABLES | INDEX_TABLES
 POSTGRES_TABLES = {"outbox", "held", "refused", "submissions", "late_outcomes", "pending_outcomes"}
 """Only PostgreSQL has `enqueue`. In 1.0.0rc6, it was also the only store that recorded late outcomes."""
-UNRELEASED_TABLES = {"handled_failures", "timer_lists", "timer_queues"}
-"""These are new in 1.0.0rc7, whose fixtures are written when it is released."""
 
 MACHINE_PATH = re.compile(rb"/(?:tmp\w*|var|dev|home|root|Users|usr|opt|mnt|work)/[\w./-]*")
 BYTEA_LITERAL = re.compile(rb"'\\x([0-9a-f]+)'")
@@ -58,7 +56,7 @@ def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, r
     assert set(get_args(LogRecord)) - set(map(type, records)) == (set() if url else {SubmissionRecord})
     phases = {record.phase for record in records if isinstance(record, StoredEffectEvent)}
     assert set(Phase) - phases == (set() if url else {Phase.LATE})
-    assert set(TABLES.values()) - UNRELEASED_TABLES - tables == (set() if url else POSTGRES_TABLES)
+    assert set(TABLES.values()) - tables == (set() if url else POSTGRES_TABLES)
 
 
 @pytest.mark.parametrize("release", RELEASE_NAMES)
