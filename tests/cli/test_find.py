@@ -15,6 +15,7 @@ from tests.support.stubs import Stub
 
 
 @pytest.mark.usefixtures("small_pages")
+@pytest.mark.slow
 def test_effect_is_found_by_its_idempotency_key_or_whole_words_of_its_result(
     new_journal_location: Callable[[], str],
 ) -> None:

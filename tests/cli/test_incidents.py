@@ -16,6 +16,7 @@ from tests.support.cli import Command, printed_command, run, run_json
 from tests.support.incident import Invoices, Outage
 
 
+@pytest.mark.slow
 def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2", "in-3", failure=PermissionError)
     invoices.fail("lost")

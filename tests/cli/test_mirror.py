@@ -257,6 +257,7 @@ def test_older_snapshot_is_refused_until_the_mirror_is_restored() -> None:
     assert orders() == ["book", "pen", "ink"]
 
 
+@pytest.mark.slow
 def test_snapshot_that_gives_up_the_later_commits_waits_for_a_confirmation() -> None:
     roll_back("pen", "ink")
 
@@ -278,6 +279,7 @@ def test_snapshot_from_just_before_a_stop_is_refused() -> None:
     assert "it was stopped" in status()["mirror_problem"]
 
 
+@pytest.mark.slow
 def test_copy_of_the_journal_never_changes_the_mirror() -> None:
     sell("book")
     staging = shutil.copytree(SHOP, Path("staging"))

@@ -23,6 +23,7 @@ def only_group(invoices: Invoices) -> str:
     return group
 
 
+@pytest.mark.slow
 def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2")
     group = only_group(invoices)
@@ -67,6 +68,7 @@ def test_effect_is_selected_by_its_event_unless_that_has_several(invoices: Invoi
     assert invoices.admin.attention() == []
 
 
+@pytest.mark.slow
 def test_resolution_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
     invoices: Invoices, command: Command
 ) -> None:

@@ -94,6 +94,7 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(live
     ]
 
 
+@pytest.mark.slow
 def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Journal) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("pay"), str, idempotent="forever")]
@@ -262,6 +263,7 @@ def test_status_says_that_a_failed_effect_has_succeeded_after_the_backup(live: J
 
 @pytest.mark.parametrize("command", ["resolve", "retry"])
 @pytest.mark.parametrize("progress", ["queued", "half done", "done"])
+@pytest.mark.slow
 def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: str, progress: str) -> None:
     def pay() -> None:
         calls.append("pay")

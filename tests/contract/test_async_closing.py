@@ -164,6 +164,7 @@ def test_blocked_sync_run_stays_in_flight_after_close(path: Path) -> None:
         blocker.open()
 
 
+@pytest.mark.slow
 def test_run_that_ignores_cancellation_stays_in_flight_after_close(path: Path) -> None:
 
     async def main() -> None:

@@ -47,6 +47,7 @@ def forget_orders(j: Journal, clock: Clock) -> int:
     return j.forget_events("orders", older_than=timedelta(days=1)).events
 
 
+@pytest.mark.slow
 def test_every_imported_event_is_read(j: Journal) -> None:
     j.import_events({"stream": "orders", "op_id": name, "at": 10**18, "data": name} for name in NAMES)
 

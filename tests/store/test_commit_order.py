@@ -76,6 +76,7 @@ def test_tasks_continue_in_the_order_of_the_log(j: Journal) -> None:
 
 
 @pytest.mark.postgres
+@pytest.mark.slow
 def test_task_whose_decision_is_retried_continues_after_the_write_that_overtook_it(postgres_url: str) -> None:
     with journal.open(postgres_url) as j, journal.open(postgres_url) as other:
 

@@ -265,6 +265,7 @@ def test_backward_scan_is_the_reverse_of_a_scan(store: Store, page: int) -> None
     assert [row.record.key for row in store.scan_back(OPEN, prefix_end(OPEN), page)] == keys[::-1][:page]
 
 
+@pytest.mark.slow
 def test_scan_goes_on_after_a_page_that_was_cut_short_by_its_size(store: Store) -> None:
     keys = [KEY + name for name in (b"a", b"b", b"c")]
     commit(store, Write(records=[StepRecord(key, 5, b"1" * (PAGE_BYTES_MAX // 2)) for key in keys]))

@@ -55,6 +55,7 @@ def contents(location: str) -> Any:
     return [sorted(sql(location, query)) for query in ("TABLE header", "TABLE log", "TABLE map", routines)]
 
 
+@pytest.mark.slow
 def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -> None:
     before = contents(format_7)
     target = tmp_path / "target"
@@ -99,6 +100,7 @@ def test_json_from_a_hook_is_stored_without_outer_spaces(tmp_path: Path) -> None
     assert b',"1/3",' in (tmp_path / "data.mdb").read_bytes()
 
 
+@pytest.mark.slow
 def test_stored_payload_with_outer_spaces_is_verified_and_copied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

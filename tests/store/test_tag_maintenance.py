@@ -60,6 +60,7 @@ def check_copy(location: Path | str) -> None:
 
 
 @pytest.mark.parametrize("to_postgres", [False, pytest.param(True, marks=pytest.mark.postgres)])
+@pytest.mark.slow
 def test_restored_backup_has_the_rows(
     new_journal_location: Callable[[], str], tmp_path: Path, request: pytest.FixtureRequest, to_postgres: bool
 ) -> None:
@@ -75,6 +76,7 @@ def test_restored_backup_has_the_rows(
 
 @pytest.mark.postgres
 @pytest.mark.parametrize("to_postgres", [False, True])
+@pytest.mark.slow
 def test_moved_journal_has_the_rows(postgres_url: str, tmp_path: Path, to_postgres: bool) -> None:
     local = str(tmp_path / "local")
     source, target = (local, postgres_url) if to_postgres else (postgres_url, local)
@@ -86,6 +88,7 @@ def test_moved_journal_has_the_rows(postgres_url: str, tmp_path: Path, to_postgr
     check_copy(target)
 
 
+@pytest.mark.slow
 def test_vacuum_keeps_the_rows(new_journal_location: Callable[[], str]) -> None:
     location = new_journal_location()
     with open_tagged(location) as j:
@@ -108,6 +111,7 @@ def test_next_read_after_reindex_builds_the_tag_again(tmp_path: Path) -> None:
         assert (ids(j, "ann"), count_builds(j)) == (["1", "3", "4"], 2)
 
 
+@pytest.mark.slow
 def test_reindex_during_a_read_hides_no_event(tmp_path: Path) -> None:
     expected = list(map(str, range(600)))
     with open_tagged(tmp_path) as j:
@@ -133,6 +137,7 @@ def test_reindex_and_a_new_build_around_one_page_hide_no_event(tmp_path: Path) -
         assert count_builds(j) == 2
 
 
+@pytest.mark.slow
 def test_corrupt_row_is_reported_and_never_reads_as_no_event(tmp_path: Path) -> None:
     with open_tagged(tmp_path) as j:
         fill(j)

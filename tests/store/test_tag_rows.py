@@ -124,6 +124,7 @@ def test_pruned_events_are_left_out(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("j", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)], indirect=True)
+@pytest.mark.slow
 def test_page_of_large_events_ends_early(j: Journal) -> None:
     large = b'"%b"' % (b"x" * (PAGE_BYTES_MAX // 2))
     commit_together(j, Write({}, [event(op_id, large) for op_id in "abc"], tags=[[RED]] * 3))

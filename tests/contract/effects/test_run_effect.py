@@ -236,6 +236,7 @@ def test_result_under_16_mib_is_stored(j: Journal) -> None:
     assert j.run_effect("k", unused()) == large
 
 
+@pytest.mark.slow
 def test_result_over_16_mib_is_rejected(j: Journal) -> None:
     with pytest.raises(EffectUnresolvedError):
         j.run_effect("k", lambda: "x" * (16 * 1024 * 1024 + 1))

@@ -110,6 +110,7 @@ def test_unnamed_event_that_several_types_accept_is_reported(open_journal: Open)
     assert "Refunded" in finding.problem
 
 
+@pytest.mark.slow
 def test_findings_are_grouped_by_type_and_cause(open_journal: Open) -> None:
     events = [{"type": name, "id": f"x{number}"} for number in range(300) for name in ("gone", "old")]
     paid = msgspec.defstruct("Paid", [], tag="paid")
@@ -168,6 +169,7 @@ def test_change_that_check_types_would_reject_is_reported_and_not_recorded(open_
 
 
 @pytest.mark.usefixtures("small_pages")
+@pytest.mark.slow
 def test_timers_whose_type_was_removed_are_reported(open_journal: Open) -> None:
     placed, expired = models.struct("Placed", tag=True), models.struct("Expired", tag=True)
     with open_journal(events=placed | expired) as j:

@@ -83,6 +83,7 @@ def test_old_release_does_not_read_a_subclass_with_an_inherited_discriminator(op
         read(open_journal, paid | closed)
 
 
+@pytest.mark.slow
 def test_only_the_named_class_validates_an_event(open_journal: Open) -> None:
     validated = []
 

@@ -119,6 +119,7 @@ def test_event_with_many_steps_loses_them_all(j: Journal, clock: Clock, monkeypa
 
 
 @pytest.mark.lmdb
+@pytest.mark.slow
 def test_full_journal_makes_room(open_journal: Open, clock: Clock) -> None:
     j = open_journal(map_size=2**20, max_size=4 * 2**20)
     catch_up(j)
@@ -522,6 +523,7 @@ def test_two_calls_delete_a_record_once(j: Journal, races: Races, was_empty: boo
 
 
 @pytest.mark.usefixtures("old")
+@pytest.mark.slow
 def test_call_ends_if_cursors_keep_appearing(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     finish = Deletion.finish
 

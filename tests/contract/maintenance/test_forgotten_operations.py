@@ -65,6 +65,7 @@ def test_logs_match(shop: Shop, path: Path, tmp_path: Path) -> None:
     assert "* " not in (tmp_path / "log").read_text()
 
 
+@pytest.mark.slow
 def test_commands_show_no_placeholder(shop: Shop, path: Path) -> None:
     shop.journal.close()
 
@@ -76,6 +77,7 @@ def test_commands_show_no_placeholder(shop: Shop, path: Path) -> None:
     assert "* " not in output_of("log", path, "--json")
 
 
+@pytest.mark.slow
 def test_restore_with_logs_repeats_no_effect_that_was_forgotten_after_the_backup(
     shop: Shop, tmp_path: Path, clock: Clock
 ) -> None:

@@ -138,6 +138,7 @@ def test_slow_follower_raises(j: Journal, clock: Clock, stream: str | None) -> N
         next(events)
 
 
+@pytest.mark.slow
 def test_slow_recover_returns_no_cursor_beyond_events_that_it_has_missed(j: Journal, clock: Clock) -> None:
     add_handled(j, 300)
 
@@ -187,6 +188,7 @@ def test_new_tag_needs_the_forgotten_streams(
         list(open_journal(events=Registered, tags=[tag], readonly=readonly).read(tag("ann")))
 
 
+@pytest.mark.slow
 def test_limited_scan_for_a_tag_raises_before_it_reaches_the_floor(
     j: Journal, open_journal: Open, clock: Clock
 ) -> None:

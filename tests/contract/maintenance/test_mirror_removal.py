@@ -82,6 +82,7 @@ def test_mirror_stops_growing_if_events_are_forgotten(j: Journal, mirror: Path, 
 
 
 @pytest.mark.parametrize("files", [1, 2], ids=["in-the-first-file", "during-a-switch"])
+@pytest.mark.slow
 def test_vacuum_removes_erased_bytes_from_both_directories(
     j: Journal, path: Path, mirror: Path, clock: Clock, files: int
 ) -> None:

@@ -94,7 +94,8 @@ def test_projection_continues_after_its_function_raises_a_cancellation(open_jour
     assert [type(error.__cause__) for error in reported] == [asyncio.CancelledError]
 
 
-def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path) -> None:
+def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", 0.05)  # `close` waits this long in vain.
     logger = RecordingLogger()
     reported: list[BaseException] = []
     j = journal.open(path, logger=logger, on_error=reported.append)

@@ -55,6 +55,7 @@ def test_pause_stops_the_next_effect_of_a_running_event_and_outlasts_a_restart(
     assert (payroll.calls, payroll.failures()) == (["ann 1", "ann tax"], [])
 
 
+@pytest.mark.slow
 def test_blocked_streams_resends_and_a_startup_recover_wait_while_skips_work(payroll: Payroll) -> None:
     payroll.block_ann()
     with payroll.consumer():

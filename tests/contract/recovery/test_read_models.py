@@ -89,6 +89,7 @@ def shop(tmp_path: Path, clock: Clock) -> Shop:
 
 
 @pytest.mark.usefixtures("small_pages")
+@pytest.mark.slow
 def test_each_event_counts_once_across_restarts_and_rebuilds(j: Journal, shop: Shop) -> None:
     sales = shop.model()
     shop.sell(j, *range(7))

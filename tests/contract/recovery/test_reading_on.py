@@ -325,6 +325,7 @@ def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypat
         slow.open()
 
 
+@pytest.mark.slow
 def test_event_that_a_stop_keeps_waiting_lets_a_later_running_one_finish(bank: Bank) -> None:
     with bank.consumer():
         control = bank.j._ctx.consumers["bank"].control

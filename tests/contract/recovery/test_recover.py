@@ -1089,6 +1089,7 @@ def test_recovery_reconciles_effect_of_killed_process(j: Journal, start_peer: Ca
     assert phases(j, ("k", "a")) == ["intent", "accepted"]
 
 
+@pytest.mark.slow
 def test_recovery_over_settled_operations_writes_nothing(open_journal: Callable[..., Journal]) -> None:
     j = open_journal()
     append(j, *range(50))

@@ -94,6 +94,7 @@ def test_named_recover_does_not_sleep_for_the_delay_of_a_lookup(open_journal: Op
     assert (stop.retry_at, len(find.calls)) == (START + 10**9, 1)
 
 
+@pytest.mark.slow
 def test_consumer_waits_for_the_delay_and_then_continues(open_journal: Open) -> None:
     j = open_journal(clock=lambda: START)
     mailer = Mailer(1)
@@ -121,6 +122,7 @@ def test_operator_ends_the_delay(open_journal: Open) -> None:
 
 
 @pytest.mark.postgres
+@pytest.mark.slow
 def test_standby_does_not_take_over_from_a_stuck_consumer_during_the_delay(postgres_url: str) -> None:
     mailer = Mailer(1)
     with journal.open(postgres_url, clock=lambda: START) as j, journal.open(postgres_url, clock=lambda: START) as other:
@@ -193,6 +195,7 @@ def test_queued_retry_runs_during_the_delay_and_does_not_end_it(open_journal: Op
     assert [len(mailer.called_at) for mailer in mailers.values()] == [2, 1]
 
 
+@pytest.mark.slow
 def test_new_owner_waits_for_the_rest_of_the_delay(open_journal: Open) -> None:
     clock = ManualClock()
     j = open_journal(clock=clock)

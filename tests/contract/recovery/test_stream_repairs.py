@@ -160,6 +160,7 @@ def test_resend_ends_before_an_event_in_doubt(tenants: Tenants) -> None:
     assert tenants.sent == ANN[:2]
 
 
+@pytest.mark.slow
 def test_skipped_dismissed_and_refused_events_are_resent_together(tenants: Tenants) -> None:
     tenants.errors |= {"ann-1": NotPerformed("down"), "ann-2": ExpiredError(), "ann-4": ExpiredError()}
     tenants.append(*ANN)

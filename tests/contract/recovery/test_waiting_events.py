@@ -653,6 +653,7 @@ def test_resend_without_an_order_does_not_run_beside_itself_if_it_is_requested_a
     assert payroll.paid == ["ann 1"]
 
 
+@pytest.mark.slow
 def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:
     with payroll.consumer():
         for name in ("ann", "bob", "cat", "dan"):

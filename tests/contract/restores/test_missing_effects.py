@@ -58,6 +58,7 @@ def sell(tx: Transaction, customer: str) -> None:
 
 
 @pytest.mark.parametrize("ending", ["redone", "acknowledged"])
+@pytest.mark.slow
 def test_customer_who_paid_and_has_no_seat_raises_the_alarm(targets: list[Any], tmp_path: Path, ending: str) -> None:
     def payments(event: Committed) -> Iterator[Intent]:
         def charge() -> str:

@@ -116,6 +116,7 @@ def test_corrupt_edge_of_a_table_never_makes_an_effect_run_again(
 
 
 @pytest.mark.parametrize("mask", [0x80, 0x40])
+@pytest.mark.slow
 def test_writes_around_an_out_of_order_key_hide_no_row(path: Path, open_store: OpenStore, mask: int) -> None:
     """LMDB inserts a row at the wrong place if its binary search happens to compare with the corrupt key."""
     old, new = [f"k{number:02}" for number in range(12)], [f"k{number:02}+" for number in range(12)]

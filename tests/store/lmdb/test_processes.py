@@ -126,6 +126,7 @@ def test_fork_leaves_no_reader_slot_for_the_child_to_free(store: LmdbStore) -> N
 
 
 @needs_fork
+@pytest.mark.slow
 def test_child_opens_a_journal_that_was_being_created_at_the_fork(
     open_store: OpenStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,6 +57,7 @@ def test_read_that_was_queued_during_an_outage_is_not_sent(postgres_url: str, mo
     run_async(main())
 
 
+@pytest.mark.slow
 def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(postgres_url: str, races: Races) -> None:
     def give_up() -> None:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")

@@ -95,6 +95,7 @@ def test_schema_with_other_tables_is_rejected(postgres_url: str) -> None:
     assert sql(postgres_url, "SELECT to_regclass('log')") == [(None,)]
 
 
+@pytest.mark.slow
 def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) -> None:
     journal.open(postgres_url).close()
     sql(postgres_url, "UPDATE header SET schema_version = schema_version + 1")
@@ -193,6 +194,7 @@ def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Call
         assert lossless.restored() is None
 
 
+@pytest.mark.slow
 def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
     def open_one(_: int) -> tuple[str, object]:
         with journal.open(postgres_url) as j:
@@ -204,6 +206,7 @@ def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
     assert restored is None
 
 
+@pytest.mark.slow
 def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], str]) -> None:
     schema, direct, scripted = import_postgres("schema"), new_postgres_url(), new_postgres_url()
 
@@ -214,6 +217,7 @@ def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], 
         journal.open(url, create=False).close()
 
 
+@pytest.mark.slow
 def test_script_does_not_change_an_existing_journal(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
         j.append("orders", "book", op_id="1")
@@ -225,6 +229,7 @@ def test_script_does_not_change_an_existing_journal(postgres_url: str) -> None:
         assert [event.data for event in j.read()] == ["book"]
 
 
+@pytest.mark.slow
 def test_connection_factory_is_used_again_after_a_disconnect(postgres_url: str) -> None:
     backends = []
 
@@ -238,6 +243,7 @@ def test_connection_factory_is_used_again_after_a_disconnect(postgres_url: str) 
         assert j.append("s", 1, op_id="1").position == 1
 
 
+@pytest.mark.slow
 def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -> None:
     with journal.open(postgres_url, clock=lambda: 7) as j:
         j.append("s", 1, op_id="1")

@@ -40,6 +40,8 @@ from tests.support.threads import BackgroundCall
 
 __all__ = ["network"]
 
+pytestmark = pytest.mark.slow  # Each test creates a schema.
+
 Open = Callable[..., Any]
 
 

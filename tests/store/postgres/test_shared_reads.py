@@ -46,6 +46,7 @@ def watch_reads(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[
         yield reads
 
 
+@pytest.mark.slow
 def test_waiting_threads_share_a_request_that_sees_earlier_commits(reads: Reads) -> None:
     answered, release = threading.Event(), threading.Event()
 
@@ -82,6 +83,7 @@ def test_interrupt_of_the_sender_reaches_no_other_thread(reads: Reads) -> None:
     assert failures == 1
 
 
+@pytest.mark.slow
 def test_signal_handler_can_read_while_threads_wait_for_its_own(reads: Reads) -> None:
     calls: list[Any] = []
     heads = []
