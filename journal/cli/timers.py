@@ -31,6 +31,8 @@ def release_timers(
     timer that is just as late, such as the next renewal, that one is held again.
 
     The command also rebuilds the queue of timers if `journal status` reports it as damaged.
+
+    This command is provisional.
     """
     with change_options.open_admin(path, log) as admin:
         count = admin.release_timers(actor=actor, reason=reason)
@@ -62,6 +64,8 @@ def cancel_timer(
     For a cron timer, its ID skips only the pending run. Its name ends the timer, until your service declares it again.
 
     Exits with 1 if there is no such timer, for example because it has just fired.
+
+    This command is provisional.
     """
     stream = common.parse_name(stream)
     with change_options.open_admin(path, log) as admin:
