@@ -37,9 +37,9 @@ with journal.open("journal", grace=0) as j:
 @pytest.mark.parametrize(
     "point, expected",
     [
-        pytest.param("before-effect", ["reconciled", "charge-1"], marks=pytest.mark.slow),
+        ("before-effect", ["reconciled", "charge-1"]),
         ("after-effect", ["reconciled", "charge-1"]),
-        pytest.param("after-outcome", ["charge-1"], marks=pytest.mark.slow),
+        ("after-outcome", ["charge-1"]),
     ],
 )
 def test_effect_is_performed_once_across_sigkill(disk_path: Path, point: str, expected: list[str]) -> None:
