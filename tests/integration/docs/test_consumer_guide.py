@@ -52,7 +52,7 @@ def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def pay(cents: int) -> int:
     with journal.open("disk1/bank.journal") as j:
-        return j.append("ann", {"cents": cents}, op_id=str(cents)).position
+        return j.append("ann", {"kind": "paid", "cents": cents}, op_id=str(cents)).position
 
 
 def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.CaptureFixture[str]) -> None:

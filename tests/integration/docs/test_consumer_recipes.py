@@ -131,7 +131,7 @@ def test_sigterm_leaves_an_effect_uncertain_only_without_the_handler(
 ) -> None:
     receipts = import_module("payments").receipts
     terminate_during_delivery("payments.py", "mailer")
-    j.append("ann", {"cents": 5}, op_id="1")
+    j.append("ann", {"kind": "paid", "cents": 5}, op_id="1")
 
     assert subprocess.call([sys.executable, *arguments]) == status
     j.recover("receipts", intents=receipts)

@@ -114,8 +114,8 @@ def test_second_try_pays_for_cancelled_bookings_if_their_keys_lack_the_attempt(
     j: journal.Journal, capfd: pytest.CaptureFixture[str]
 ) -> None:
     edit("trips.py", 'event.data["attempt"])', 'event.data["attempt"] if step == "card" else 0)')
-    j.append("trip-7", {"attempt": 1, "card": "empty"}, op_id="order-1")
-    j.append("trip-7", {"attempt": 2, "card": "good"}, op_id="order-2")
+    j.append("trip-7", {"kind": "ordered", "attempt": 1, "card": "empty"}, op_id="order-1")
+    j.append("trip-7", {"kind": "ordered", "attempt": 2, "card": "good"}, op_id="order-2")
 
     j.recover(0, stream="trip-7", intents=importlib.import_module("trips").trip)
 
@@ -124,7 +124,7 @@ def test_second_try_pays_for_cancelled_bookings_if_their_keys_lack_the_attempt(
 
 def test_ten_declined_trips_raise_the_alarm(j: journal.Journal) -> None:
     for number in range(10):
-        j.append(f"trip-{number}", {"attempt": 1, "card": "empty"}, op_id="order-1")
+        j.append(f"trip-{number}", {"kind": "ordered", "attempt": 1, "card": "empty"}, op_id="order-1")
 
     j.recover(1, intents=importlib.import_module("trips").trip)
 
