@@ -83,7 +83,7 @@ def test_server_ends_with_its_consumer() -> None:
         ("An idempotency key", [NO_LOOKUP, VALID_KEY]),
         # A provider that has forgotten a key acts like one without keys.
         ("A key that|No key", [NO_LOOKUP]),
-        ("The same, killed before", [NO_LOOKUP, KILL_BEFORE]),
+        ("Neither, and the process", [NO_LOOKUP, KILL_BEFORE]),
     ],
 )
 def test_table_has_the_charges_with_idempotent_false(rows: str, changes: list[tuple[str, str]]) -> None:
