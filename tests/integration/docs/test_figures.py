@@ -1,12 +1,13 @@
-"""The figures in the README and the comparison match the saved results of the benchmarks."""
+"""The figures in the README and the documentation match the saved results of the benchmarks."""
 
-import itertools
 import re
 
-from benchmarks.support.measure import two_digits
+import pytest
+
 from tests.integration.docs.pages import ROOT
 
-COMPARISON = "docs/start/comparison.md"
+PAGE = "docs/reference/benchmarks.md"
+STORES = ("LMDB", "PostgreSQL")
 NUMBER = re.compile(r"\b\d+(?:[.,]\d+)*(?:rc\d+)?")
 
 
@@ -29,13 +30,19 @@ def table(path: str, caption: str) -> list[list[str]]:
 
 
 def saved(part: str, caption: str) -> list[list[str]]:
-    return table(f"benchmarks/results/{part}.md", caption)
+    """Return a table of results, with each range reduced to its median, which is bold."""
+    rows = table(f"benchmarks/results/{part}.md", caption)
+    return [[cell.split("**")[1] if "**" in cell else cell for cell in row] for row in rows]
 
 
-def figure(cell: str) -> str:
-    """Round a cell's number, or its median, which is bold."""
-    number = cell.split("**")[1] if "**" in cell else cell
-    return two_digits(float(number.replace(",", "")))
+def select(rows: list[list[str]], *columns: int) -> list[list[str]]:
+    return [[row[column] for column in columns] for row in rows]
+
+
+def quoted_tables() -> list[list[list[str]]]:
+    """Return the first table of each section, whatever its heading says."""
+    sections = read(PAGE).split("\n#")
+    return [table(PAGE, section.partition("\n|")[0]) for section in sections if "\n|" in section]
 
 
 def measured_version(*parts: str) -> str:
@@ -45,35 +52,67 @@ def measured_version(*parts: str) -> str:
 
 
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
-    version = measured_version("overview", "latency/tenants", "latency/tail", "regressions/recover")
+    version = measured_version(
+        "overview",
+        "latency/requests",
+        "latency/tail",
+        "latency/tenants",
+        "regressions/calls",
+        "regressions/recover",
+        "regressions/standby",
+        "scale/timers",
+        "throughput/events",
+        "throughput/lock",
+        "throughput/mirror",
+    )
+    introduction, *sections = read(PAGE).split("\n#")
+    time_to_store = saved("scale/million", "## Local files")[0][-1]
+    [million_events] = [section for section in sections if time_to_store in section]
 
-    assert quotes(COMPARISON, version)
-    assert quotes(COMPARISON, measured_version("throughput/mirror"))
-    assert quotes(COMPARISON, measured_version("throughput/lock"))
+    assert version in introduction
+    assert measured_version("scale/million") in million_events
 
 
-def test_delays_beside_failing_tenants_match() -> None:
+@pytest.mark.parametrize(
+    "part, caption, columns",
+    [
+        ("latency/requests", "19 per second", (0, 1, 3, 4, 5, 6)),
+        ("latency/requests", "One at a time", (0, 1, 2, 3, 4)),
+        ("latency/requests", "Full load, with", (0, 1, 2, 3, 4)),
+        ("latency/requests", "Full load, effect", (0, 1, 2, 3, 4)),
+        ("overview", "An ordered backlog", (0, 1, 2, 5)),
+        ("overview", "Equal work", (0, 1, 4, 5)),
+        ("overview", "The cost of logging", (0, 3)),
+        ("regressions/standby", "Single appends", (0, 1, 2, 3, 4)),
+        ("throughput/mirror", "of a mirror", (0, 1, 2, 3)),
+    ],
+)
+def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
+    assert select(saved(part, caption), *columns) in quoted_tables()
+
+
+@pytest.mark.parametrize(
+    "part, local_caption, column",
+    [("regressions/recover", "## LMDB", 3), ("regressions/calls", "## LMDB", 3), ("scale/million", "## Local", 2)],
+)
+def test_every_row_is_quoted_for_both_stores(part: str, local_caption: str, column: int) -> None:
+    pairs = zip(saved(part, local_caption), saved(part, "## PostgreSQL"), strict=True)
+
+    assert [[lmdb[0], lmdb[column], postgres[column]] for lmdb, postgres in pairs] in quoted_tables()
+
+
+def test_latency_beside_failing_tenants_matches() -> None:
     *rows, _thread_pool = saved("latency/tenants", "A few failing tenants")
-    results = [[system, median, tail, threads] for system, median, tail, _, threads, *_ in rows]
-    _, median, tail, _ = results[0]
+    _, median, p99, *_ = rows[0]
 
-    assert table(COMPARISON, "### A few failing tenants") == results
-    assert quotes("README.md", median, tail)
-
-
-def test_delays_with_slow_effects_match() -> None:
-    ours, theirs = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
-
-    assert quotes(COMPARISON, ours[2], theirs[2])
-    assert quotes(COMPARISON, ours[4], theirs[4])
+    assert select(rows, 0, 1, 2, 4) in quoted_tables()
+    assert quotes("README.md", median, p99)
 
 
-def test_every_ratio_to_the_previous_release_is_quoted() -> None:
-    quoted = table(COMPARISON, "### Backlogs since")
+def test_latency_beside_slow_effects_matches() -> None:
+    rows = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
 
-    for column, store in enumerate(["## LMDB", "## PostgreSQL"], start=1):
-        medians = {row[0]: row[3].split("**")[1] for row in saved("regressions/recover", store)}
-        assert {row[0]: row[column] for row in quoted} == medians
+    assert select(rows, 0, 2, 4) in quoted_tables()
 
 
 def test_charges_after_a_kill_match() -> None:
@@ -89,35 +128,22 @@ def test_charges_after_a_kill_match() -> None:
 def test_sustained_rate_matches() -> None:
     rate = saved("overview", "Sustained")[0][-1]
 
-    assert quotes(COMPARISON, rate)
+    assert quotes(PAGE, rate)
 
 
-def test_every_ratio_of_the_ordered_backlog_is_quoted() -> None:
-    quoted = table(COMPARISON, "### Effects that take time")
-    results = saved("overview", "An ordered backlog")
+def test_ceilings_match() -> None:
+    rows = saved("throughput/lock", "Events") + saved("throughput/lock", "A backlog")
 
-    assert [(*row[:3], figure(row[-1])) for row in quoted] == [(*row[:3], figure(row[-1])) for row in results]
-
-
-def test_every_ratio_with_equal_work_is_quoted() -> None:
-    results = [[*row[:2], *map(figure, row[-2:])] for row in saved("overview", "Equal work")]
-
-    assert table(COMPARISON, "### With equal work") == results
+    assert select(rows, 0, 4, 5) in quoted_tables()
 
 
-def test_price_of_a_mirror_matches() -> None:
-    alone, shared = (row[-1].split("**")[1] for row in saved("overview", "of a mirror"))
+def test_bursts_of_timers_match() -> None:
+    rows = [[store, *row[:4]] for store in STORES for row in saved("scale/timers", f"{store}: timers per second")]
 
-    assert quotes(COMPARISON, alone, shared)
-
-
-def test_price_of_a_mirror_in_the_longer_run_matches() -> None:
-    alone, shared = (float(figure(row[-1])) for row in saved("throughput/mirror", "of a mirror"))
-
-    assert quotes(COMPARISON, alone, shared)
+    assert rows in quoted_tables()
 
 
-def test_ceilings_are_among_the_saved_ones() -> None:
-    ceilings = {figure(row[4]) for row in saved("throughput/lock", "Events")}
-
-    assert any(quotes(COMPARISON, *pair) for pair in itertools.combinations(ceilings, 2))
+def test_latency_of_timers_matches() -> None:
+    for store in STORES:
+        median, p99, _memory = (row[1] for row in saved("scale/timers", f"{store}: 100 timers"))
+        assert quotes(PAGE, median, p99)
