@@ -56,7 +56,6 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
         "overview",
         "latency/requests",
         "latency/tail",
-        "latency/tenants",
         "regressions/calls",
         "regressions/recover",
         "regressions/standby",
@@ -102,11 +101,17 @@ def test_every_row_is_quoted_for_both_stores(part: str, local_caption: str, colu
 
 
 def test_latency_beside_failing_tenants_matches() -> None:
-    *rows, _thread_pool = saved("latency/tenants", "A few failing tenants")
+    *rows, _thread_pool = saved("overview", "A few failing tenants")
     _, median, p99, *_ = rows[0]
 
     assert select(rows, 0, 1, 2, 4) in quoted_tables()
     assert quotes("README.md", median, p99)
+
+
+def test_latency_in_the_longer_run_with_failing_tenants_matches() -> None:
+    _, median, p99, *_ = saved("latency/tenants", "A few failing tenants")[0]
+
+    assert quotes(PAGE, measured_version("latency/tenants"), median, p99)
 
 
 def test_latency_beside_slow_effects_matches() -> None:
