@@ -200,3 +200,33 @@ def test_dry_run_lists_what_happened_to_timers_in_order(
 
     assert [loss[-1] for loss in list_losses()] == [True, True, True, None]
     assert run("store", "confirm-restored", restored, "--logs", *logs, "--reason", "restored").exit_code == 0
+
+
+def test_confirmation_warns_of_due_timers_that_would_overtake_a_lost_request(
+    location: str, new_journal_location: Callable[[], str], tmp_path: Path
+) -> None:
+    log = tmp_path / "service.log"
+    with journal.open(location, logger=json_logger(log)) as j:
+        for stream in ("ann", "bob", "repeated", "fired"):
+            set_expiry(j, stream, seconds=-1)
+        set_expiry(j, "not-due", days=1)
+        j.backup(tmp_path / "backup")
+        Admin(j).fire_timer("fired", "fired", actor="ana", reason="due")
+        for stream in ("ann", "bob", "repeated", "not-due"):
+            j.append(stream, "extended", op_id="extension")
+    restored = new_journal_location()
+    journal.restore(tmp_path / "backup", restored)
+    with journal.open(restored) as j:
+        j.append("repeated", "extended", op_id="extension")
+
+    def suggested_commands(*options: str) -> list[list[str]]:
+        result = run("store", "confirm-restored", restored, "--logs", log, *options)
+        assert result.exit_code == 0, result.output
+        commands = [line.partition("run: journal ")[2] for line in result.stderr.splitlines()]
+        return [shlex.split(command) for command in commands if command]
+
+    cancel_ann, cancel_bob = suggested_commands("--dry-run")
+    assert (cancel_ann[2], cancel_bob[2]) == ("ann", "bob")
+    assert run(*cancel_ann).exit_code == 0
+    assert suggested_commands("--reason", "restored") == [cancel_bob]
+    assert suggested_commands("--dry-run") == []

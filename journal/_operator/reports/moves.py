@@ -29,6 +29,12 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
     if change.handled_later and not out_of_order:
         return f"{overtaken} Unless you allow that, {format_count(change.left, 'event')} won't be resent."
 
+    if change.left and not change.events and not is_resend:
+        return (
+            "Nothing would be dismissed without --force, because an effect may have happened for "
+            f"{format_count(change.in_doubt, 'event')}. Forcing it dismisses {format_count(change.left, 'event')}."
+        )
+
     events = format_count(change.events, "event")
     text = f"This dismisses {events} of the stream. You can resend them until they are deleted."
     if is_resend:
