@@ -35,6 +35,8 @@ RESEND_SECONDS_MAX: Final = 3 * notices.PERIOD.total_seconds()
 OUTAGE_SECONDS: Final = (8, 20)
 """The range of an outage's length. Several workers take the cursor meanwhile."""
 CALM_SECONDS_MAX: Final = 15
+BUSY_STREAMS_MAX: Final = 2
+"""While more streams of notices have a backlog, the ledger doesn't get new orders or outages."""
 TICK_DELAY_SECONDS: Final = 3
 """Long enough for a stream to have several timers at once."""
 ROLLED_BACK: Final = "rolled-back"
@@ -152,12 +154,18 @@ class Client:
     # The load
 
     def _new_deck(self) -> list[Callable[[], None]]:
-        deck = [self._order, self._order, self._expense, self._expense, self._bookings, self._purchases, self._trips]
+        deck = [self._order, self._order, self._expense, self._expense, self._bookings, self._trips]
         deck += [self._invoice, self._transfers, self._transfers, self._coupons, self._refund]
         deck += [self._repetition, self._pause, self._check_and_rebuild]
-        if self._site.is_long:
-            deck.append(self.append_notices)
+        if not self._is_ledger_behind():
+            deck.append(self._purchases)
+            if self._site.is_long:
+                deck.append(self.append_notices)
         return self._rng.sample(deck, len(deck))
+
+    def _is_ledger_behind(self) -> bool:
+        """Return whether the ledger needs backpressure. With a permanent backlog, it would never get to read on."""
+        return len(self.notices.busy_streams()) > BUSY_STREAMS_MAX
 
     def _submit_next(self) -> None:
         if not self.is_submitting:
@@ -292,12 +300,16 @@ class Client:
             patiently(partial(self.notices.append, self.journal, stream, time.time()))
 
     def _alternate_outages(self, is_wide: bool) -> None:
-        if self.is_submitting:
-            self.begin_outage(is_wide=is_wide)
-            seconds = self._rng.uniform(*OUTAGE_SECONDS)
-            self._agenda.enter(seconds, 0, self.outages.end)
-            seconds += self._rng.uniform(0, CALM_SECONDS_MAX)
-            self._agenda.enter(seconds, 0, self._alternate_outages, (not is_wide,))
+        if not self.is_submitting:
+            return
+        if self._is_ledger_behind():
+            self._agenda.enter(CALM_SECONDS_MAX / 3, 0, self._alternate_outages, (is_wide,))
+            return
+        self.begin_outage(is_wide=is_wide)
+        seconds = self._rng.uniform(*OUTAGE_SECONDS)
+        self._agenda.enter(seconds, 0, self.outages.end)
+        seconds += self._rng.uniform(0, CALM_SECONDS_MAX)
+        self._agenda.enter(seconds, 0, self._alternate_outages, (not is_wide,))
 
     def _sample_cursor(self) -> None:
         patiently(lambda: self.outages.sample(self.journal, list(self.journal.read(ledger.ORDERS))))

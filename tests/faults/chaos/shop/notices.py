@@ -84,9 +84,14 @@ class Notices:
         now = time.time()
         if all(entry.answered_at < now for entry in self._sent_by_concurrent_consumers()):
             return None
-        ended = {entry.request.key for entry in self._entries() if _is_final(entry) and entry.answered_at < now}
-        busy = {notice.stream for notice in self.stored if notice.key not in ended}
+        busy = self.busy_streams()
         return next((stream for stream in STREAMS if stream not in busy), None)
+
+    def busy_streams(self) -> set[str]:
+        """Return the streams with a notice that the provider has neither accepted nor declined yet."""
+        now = time.time()
+        ended = {entry.request.key for entry in self._entries() if _is_final(entry) and entry.answered_at < now}
+        return {notice.stream for notice in self.stored if notice.key not in ended}
 
     def resend(self, journal: Journal) -> None:
         """Resend each declined notice, and retry each resend that has failed."""

@@ -80,9 +80,17 @@ class Shop:
                 return self._book_trip(name)
             case ledger.Placed(name):
                 # Compete with the ledger for the same effect.
+                if self._site.is_long and name.endswith("-1"):
+                    self._wait_for_ledger(event)
                 send = partial(self._site.send, ledger.PAYOUT, ledger.key_of(event, ledger.PAYOUT), CURSOR)
                 return [Intent(event.effect_key(ledger.PAYOUT), send, self._site.look_up), self._intent(name, "thank")]
         return []
+
+    def _wait_for_ledger(self, event: Committed) -> None:
+        """Fail until the ledger has reached the order's payout. Otherwise, the shop would win every race."""
+        posted = self._journal.record(ledger.key_of(event, ledger.POST))
+        if posted is None or posted.phase != "accepted":
+            raise PassingError
 
     def _fulfil(self, name: str) -> Iterator[Intent]:
         token = self._journal.step(f"{name}/token", _draw_token)
