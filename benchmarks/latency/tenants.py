@@ -6,7 +6,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -161,7 +161,7 @@ def _schedule(load: Load) -> list[int]:
 
 
 def _measure(system: System, load: Load, directory: Path) -> Result:
-    """Append each event when it is due, whether or not the earlier appends have returned."""
+    """Append each event when it is due, whether or not the appends of other tenants have returned."""
     tenants = _schedule(load)
     endpoints = Endpoints(load)
     other_threads = set(threading.enumerate())
@@ -170,20 +170,29 @@ def _measure(system: System, load: Load, directory: Path) -> Result:
     with system.start(load, directory, endpoints.send) as append, ThreadPoolExecutor(WORKERS, _CALLERS) as callers:
         started = time.perf_counter()
         cpu_before = time.process_time()
-        calls = []
+        last_calls: dict[int, Future[None]] = {}
         try:
             for number, due in at_fixed_rate(len(tenants)):
-                calls.append(callers.submit(append, {"order": tenants[number], "number": number, "due": due}))
+                tenant = tenants[number]
+                event: Event = {"order": tenant, "number": number, "due": due}
+                last_calls[tenant] = callers.submit(_append_after, last_calls.get(tenant), append, event)
                 own_threads = set(threading.enumerate()) - other_threads
                 threads = max(threads, sum(not thread.name.startswith(_CALLERS) for thread in own_threads))
         finally:
             endpoints.is_repaired.set()
-        for call in calls:
+        for call in last_calls.values():
             call.result()
         if system.retries:
             endpoints.check_all_arrive(tenants)
         cpu_ms = 1_000 * (time.process_time() - cpu_before)
     return Result(endpoints.latencies_ms, threads, started - before_start, cpu_ms / len(tenants))
+
+
+def _append_after(previous: Future[None] | None, append: Append, event: Event) -> None:
+    """Wait for the tenant's previous append. Two callers could otherwise store its events in the wrong order."""
+    if previous is not None:
+        previous.result()
+    append(event)
 
 
 def _intents(send: Send, event: journal.Committed) -> list[journal.Intent]:
