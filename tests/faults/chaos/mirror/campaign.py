@@ -56,7 +56,8 @@ class Campaign:
         if self._bug == "stale-mirror":
             self._roll_back_mirror()
         elif moment == "while-running":
-            shutil.rmtree(site.journal)
+            # A worker that is just starting can create files in the directory meanwhile. We delete those below.
+            shutil.rmtree(site.journal, ignore_errors=True)
             time.sleep(self._rng.uniform(0, DELAY_SECONDS_MAX))
             self._supervisor.kill_all()
         elif moment == "random":
