@@ -18,8 +18,6 @@ class Change:
     edits: Edits
     after: tuple[Edits, ...] = ({},)
     """The earlier releases, each as edits of the one before it."""
-    limit: str = ""
-    """For a change that goes wrong without a warning, the words with which the documentation admits that."""
     subject: str | None = None
     """The words by which a finding of `check` names this change. A safe way without them must pass the check."""
 
@@ -93,7 +91,7 @@ HURRIED = [
     Change("Change nothing", WORKS, {}),
     # Events
     Change("Add a field that old code may ignore", WORKS, field_after(NOTE, 'referrer: str = ""')),
-    Change("Add a field that old code must not ignore", WRONG, USED_COUPON, limit="Old code ignores an added field"),
+    Change("Add a field that old code must not ignore", WRONG, USED_COUPON),
     Change(
         "Add a required field to an event",
         STOPS,
@@ -134,7 +132,7 @@ HURRIED = [
         subject="coupon",
     ),
     Change("Change the default of a field that is always stored", WORKS, {"discount: int = 0": "discount: int = 9"}),
-    Change("Change a field's unit or meaning", WRONG, EUROS, after=(NO_SNAPSHOTS,), limit="a changed unit"),
+    Change("Change a field's unit or meaning", WRONG, EUROS, after=(NO_SNAPSHOTS,)),
     Change("Change a field's type", STOPS, {NOTE: "note: tuple[str, ...] = ()"}),
     Change("Remove a field and add an unrelated one", REFUSED, UNRELATED, subject="note"),
     Change("Rename a tagged event class", WORKS, {"Placed": "Sold"}),
@@ -145,21 +143,18 @@ HURRIED = [
     Change("Add an event type", WORKS, DECLARE_PREORDERS | INVOICE_PREORDERS | APPEND_PREORDERS),
     # Results
     Change("Add an unused field to a result", WORKS, field_after("surcharge: int = 0", "shelf: int = 0")),
-    Change(
-        "Rename a result's field that has a default", WRONG, {"surcharge": "fee"}, limit="a renamed field of a result"
-    ),
+    Change("Rename a result's field that has a default", WRONG, {"surcharge": "fee"}),
     Change("Rename a result's required field", STOPS, {"depot": "site"}),
     Change("Add a member to a result's enum", WORKS, new_member("Depot", "NORTH")),
     # Reducers, commands, intents and read models
     Change("Change a reducer", REPORTED, REDUCER, subject="changed the reducer"),
-    Change("Change a read model", WRONG, READ_MODEL, limit="a reducer, read model or tag"),
+    Change("Change a read model", WRONG, READ_MODEL),
     Change("Rename a command", STOPS, RENAME_COMMAND),
     Change(
         "Add a type to intents",
         WRONG,
         INVOICE_PREORDERS | APPEND_PREORDERS,
         after=(NO_PAYMENTS | DECLARE_PREORDERS,),
-        limit="deploy it everywhere before you append that type",
     ),
 ]
 

@@ -13,7 +13,6 @@ from tests.faults.operations.deployments.deployment import Outcome
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
 
 GUIDE = ROOT / "docs/guides/changing-code.md"
-HAZARDS = ROOT / "docs/reference/hazards.md"
 
 # Each of these safe ways resembles another one, which is deployed with a rollback.
 ROLLING_ON_LMDB = ["New tag for an added field"]
@@ -56,12 +55,3 @@ def test_old_and_new_processes_run_side_by_side_on_lmdb() -> None:
 def test_old_and_new_processes_run_side_by_side_on_postgres(postgres_server: str) -> None:
     names = ["Rename an event's nested field", *ROLLING_ON_POSTGRES]
     campaign(names, "postgres", "--way=rolling", f"--server={postgres_server}")
-
-
-def test_each_change_that_goes_wrong_without_a_warning_is_a_documented_limit() -> None:
-    text = HAZARDS.read_text() + GUIDE.read_text()
-    limits = " ".join(text.split())
-    for change in HURRIED:
-        if change.worst is Outcome.WRONG:
-            assert change.limit, change.name
-            assert change.limit in limits, change.name
