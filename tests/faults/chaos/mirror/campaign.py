@@ -56,10 +56,12 @@ class Campaign:
         if self._bug == "stale-mirror":
             self._roll_back_mirror()
         elif moment == "while-running":
+            site.deletion_marker.touch()
             # A worker that is just starting can create files in the directory meanwhile. We delete those below.
             shutil.rmtree(site.journal, ignore_errors=True)
             time.sleep(self._rng.uniform(0, DELAY_SECONDS_MAX))
             self._supervisor.kill_all()
+            site.deletion_marker.unlink()
         elif moment == "random":
             self._supervisor.kill_all()
         else:

@@ -118,6 +118,6 @@ def main(site: MirrorSite, service: str, slot: int, bug: str | None) -> None:
     try:
         SERVICES[service](site, slot)
     except (JournalError, FileNotFoundError):
-        if site.journal.exists():
+        if not site.deletion_marker.exists():
             raise
         site.crash_points.signal_self(signal.SIGKILL)  # The campaign has deleted the journal, and is about to kill us.

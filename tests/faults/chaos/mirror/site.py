@@ -17,6 +17,11 @@ class MirrorSite(Site):
         return Path(self.location)
 
     @property
+    def deletion_marker(self) -> Path:
+        """A file that exists while the campaign deletes the journal under running workers."""
+        return self.directory / "deleting"
+
+    @property
     def mirror(self) -> Path:
         return self.directory / "mirror"
 
