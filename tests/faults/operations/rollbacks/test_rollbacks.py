@@ -19,6 +19,7 @@ def rc6(rc6_source: Path) -> Iterator[Processes]:
         yield processes
 
 
+@pytest.mark.timeout(900)  # The rarest situation can take dozens of histories.
 @pytest.mark.parametrize(
     "situations",
     [
