@@ -1,15 +1,18 @@
-"""The sentence that sums up a status. The command line and the web interface both start with it."""
+"""The problems in a status, and the sentence that sums them up on the command line and in the web interface."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from journal._codec.text import format_count
 from journal._consumers.repairs.cursor_actions import needs_operator
 from journal._operator.reports.cursors import consumer_state
-from journal._operator.reports.overview import UNCHECKED_SECONDS_MAX
 from journal._operator.reports.timers import is_late
 from journal.values.admin import Status
+
+_UNCHECKED_SECONDS_MAX: Final = 300
+"""The age at which a held outbox entry needs an operator. A restart of the service takes less."""
 
 
 def headline(status: Status, permanent_failures: int = 0) -> str:
@@ -20,7 +23,7 @@ def headline(status: Status, permanent_failures: int = 0) -> str:
         permanent_failures: The number of the consumers' permanent failures, which a `Status` doesn't include.
     """
     if status.needs_operator:
-        return f"Action required: {', '.join(_problems(status))}."
+        return f"Action required: {', '.join(problems(status))}."
     if status.is_catching_up:
         return "The restore is not finished: consumers are catching up."
     if warnings := ", ".join(_warnings(status, permanent_failures)):
@@ -28,8 +31,8 @@ def headline(status: Status, permanent_failures: int = 0) -> str:
     return "No action required."
 
 
-def _problems(status: Status) -> Iterator[str]:
-    """Name each reason for which `overview.status` sets `needs_operator`."""
+def problems(status: Status) -> Iterator[str]:
+    """Name each problem that needs an operator. `Status.needs_operator` is set if there is at least one."""
     if status.restore_unconfirmed:
         yield "unconfirmed restore"
     if status.is_full:
@@ -59,7 +62,7 @@ def _problems(status: Status) -> Iterator[str]:
 
     if status.refused:
         yield "refused outbox entries"
-    if status.outbox_seconds >= UNCHECKED_SECONDS_MAX:
+    if status.unchecked and status.outbox_seconds >= _UNCHECKED_SECONDS_MAX:
         yield "waiting outbox entries"
 
 

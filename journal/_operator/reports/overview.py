@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 from functools import cache, partial
-from typing import Any, Final
+from typing import Any
+
+from msgspec.structs import replace
 
 from journal._consumers.progress.ownership import live_owner
-from journal._consumers.repairs.cursor_actions import Indexes, needs_operator
+from journal._consumers.repairs.cursor_actions import Indexes
 from journal._effects.duplicates import read_duplicates
 from journal._format.records import (
     INTENT,
@@ -19,9 +21,9 @@ from journal._operator.reports import missing_effects
 from journal._operator.reports.cursor_failures import WAITING_NANOSECONDS_MAX
 from journal._operator.reports.cursors import cursor_statuses
 from journal._operator.reports.details import can_pass_logged, effect_detail, needing_attention
+from journal._operator.reports.headline import problems
 from journal._operator.reports.permanent_failures import failing_in_a_row
 from journal._operator.reports.stalls import is_hung
-from journal._operator.reports.timers import has_alarm
 from journal._operator.reports.waiting import failures_max, unsettled_effects
 from journal._store import (
     HELD,
@@ -37,9 +39,6 @@ from journal._store import (
 from journal._timers.reports import summarize
 from journal.values.admin import CursorStatus, Pause, RunningCall, Status, UnconfirmedRestore
 
-UNCHECKED_SECONDS_MAX: Final = 300
-"""The age at which a held outbox entry needs an operator. A restart of the service takes less."""
-
 
 def status(store: Any, now: int, indexes: Indexes) -> Status:
     """Return the cursors, the timers and the counts that need an operator. See `Admin.status`."""
@@ -51,7 +50,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     missing = sum(1 for _ in missing_effects.read_missing(store)) if lost else 0
     unsettled = unsettled_effects(store, failures_max(store))
     uncertain = needing_attention(store, now, indexes, unsettled)
-    unchecked, unchecked_seconds = _unchecked_entries(store, now)
+    unchecked, outbox_seconds = _read_outbox(store, now)
     duplicates = sum(1 for _ in read_duplicates(store))
     refused = store.count(REFUSED)
     is_full = store.is_full()
@@ -69,31 +68,14 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
     # first count. We would then see missing effects next to an idle consumer, and raise a false alarm.
     was_any_recovered = missing > 0 and store.count(LOGGED_EFFECTS) < lost
     is_catching_up = was_any_recovered or (missing > 0 and missing_effects.is_catching_up(cursors, restore, now))
-    # When you add a problem, give it a name in `headline` too.
-    problems = (
-        missing > 0 and not is_catching_up,
-        has_alarm(timers),
-        len(failing_consumers) > 0,
-        len(long_skipped) > 0,
-        len(hung) > 0,
-        len(uncertain) > 0,
-        duplicates > 0,
-        refused > 0,
-        unchecked > 0 and unchecked_seconds >= UNCHECKED_SECONDS_MAX,
-        unconfirmed is not None,
-        is_full,
-        mirror_problem is not None,
-        any(cursor.is_stuck for cursor in cursors),
-        any(needs_operator(last) for cursor in cursors for last in cursor.skipped),
-    )
-    return Status(
+    current = Status(
         at=now,
         head=head,
-        needs_operator=any(problems),
+        needs_operator=False,  # derived from the other fields below
         uncertain=len(uncertain),
         outbox=store.count(OUTBOX) + unchecked,
         unchecked=unchecked,
-        outbox_seconds=unchecked_seconds,
+        outbox_seconds=outbox_seconds,
         refused=refused,
         restore_unconfirmed=unconfirmed is not None,
         restore=unconfirmed,
@@ -113,6 +95,7 @@ def status(store: Any, now: int, indexes: Indexes) -> Status:
         long_skipped=long_skipped,
         timers=timers,
     )
+    return replace(current, needs_operator=any(problems(current)))
 
 
 def is_troubled(cursor: CursorStatus, failing: Container[str]) -> bool:
@@ -125,8 +108,11 @@ def troubled_first(cursors: list[CursorStatus], failing: Container[str]) -> list
     return sorted(cursors, key=lambda each: (not each.is_stuck, not is_troubled(each, failing), -each.lag_seconds))
 
 
-def _unchecked_entries(store: Any, now: int) -> tuple[int, float]:
-    """Return how many outbox entries wait for `validate` or `authorize`, and the age of the first in seconds."""
+def _read_outbox(store: Any, now: int) -> tuple[int, float]:
+    """Return how many entries wait for `validate` or `authorize`, and the age of the first entry in seconds.
+
+    Those entries come first. If there are none, the age is that of the first entry that is waiting to be drained.
+    """
     row = next(scan_valid(store, HELD, REFUSED, 1), None)
     if row is None:
         return 0, 0.0

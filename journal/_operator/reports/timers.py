@@ -49,11 +49,6 @@ class TimerProblem(NamedTuple):
     remedy: Literal["cancel", "release"] | None
 
 
-def has_alarm(summary: TimerStatus) -> bool:
-    """Return whether a timer is failing, held or late, or a queue is damaged."""
-    return is_late(summary) or summary.failing > 0 or summary.held > 0 or summary.has_damaged_queue
-
-
 def is_late(summary: TimerStatus) -> bool:
     """Return whether the earliest timer is late enough to need an operator. It may be holding all others."""
     return summary.late_seconds >= _LATE_SECONDS_MAX
