@@ -107,20 +107,21 @@ def test_registry_rejects_a_second_collector(tmp_path: Path) -> None:
         registry.register(JournalCollector(other))
 
 
-def test_read_error_is_logged_and_reported_as_down(
+def test_read_error_is_logged_without_secrets_and_reported_as_down(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(_self: object) -> None:
-        raise OSError("gone")
+        raise OSError("ann is gone, password=hunter22")
 
     registry = CollectorRegistry()
-    with journal.open(tmp_path / "one") as j:
+    with journal.open(tmp_path / "one", redact=lambda text: text.replace("ann", "someone")) as j:
         registry.register(JournalCollector(j))
         monkeypatch.setattr(journal.Journal, "stats", fail)
         caplog.clear()
 
         assert scrape(registry, tmp_path / "one") == {"up": 0}
-        assert caplog.messages == [f"stats_failed journal_id={j.journal_id!r} error='OSError: gone'"]
+        error = "OSError: someone is gone, password=***"
+        assert caplog.messages == [f"stats_failed journal_id={j.journal_id!r} error={error!r}"]
 
 
 def test_slow_statistics_are_cached_until_the_journal_closes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
