@@ -96,7 +96,8 @@ def _public_error(client: Client, error: StatementError) -> Exception:
         return JournalBusyError(location, None, "its header is locked", "check pg_locks, then retry")
     if error.code == NO_PRIVILEGE:
         return PermissionError(
-            f"this role can't store the first timer or handled failure in journal {location!r} ({error}). "
+            f"this role can't store the first timer, handled failure or acknowledged missing effect in journal "
+            f"{location!r} ({error}). "
             "Run `journal store migrate URL` as the role that owns the journal, then retry. Your service can stay up."
         )
     return client.public_error(error)

@@ -31,8 +31,9 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
 
     if change.left and not change.events and not is_resend:
         return (
-            "Nothing would be dismissed without --force, because an effect may have happened for "
-            f"{format_count(change.in_doubt, 'event')}. Forcing it dismisses {format_count(change.left, 'event')}."
+            "Nothing would be dismissed unless you force it (--force on the command line), because an effect may have "
+            f"happened for {format_count(change.in_doubt, 'event')}. "
+            f"Forcing it dismisses {format_count(change.left, 'event')}."
         )
 
     events = format_count(change.events, "event")

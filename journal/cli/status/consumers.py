@@ -50,7 +50,7 @@ def print_table(report: Report, cursors: list[CursorStatus]) -> None:
         if cursor.kind == RECOVER_KIND:
             print_wrapped(f"{cursor.name!r} has unread events, which your program handles when it calls recover().")
         else:
-            print_wrapped(f"{cursor.name!r} has unread events but no running consumer. They wait until it starts.")
+            print_wrapped(f"{cursor.name!r} has unread events but no running consumer. They wait until you start one.")
 
 
 def _facts(cursor: CursorStatus, pause: Pause | None) -> Facts:
