@@ -37,6 +37,8 @@ OUTAGE_SECONDS: Final = (8, 20)
 CALM_SECONDS_MAX: Final = 15
 BUSY_STREAMS_MAX: Final = 2
 """While more streams of notices have a backlog, the ledger doesn't get new orders or outages."""
+BACKLOG_POLL_SECONDS: Final = 5
+"""How often a postponed outage checks whether the ledger has caught up."""
 TICK_DELAY_SECONDS: Final = 3
 """Long enough for a stream to have several timers at once."""
 ROLLED_BACK: Final = "rolled-back"
@@ -303,7 +305,7 @@ class Client:
         if not self.is_submitting:
             return
         if self._is_ledger_behind():
-            self._agenda.enter(CALM_SECONDS_MAX / 3, 0, self._alternate_outages, (is_wide,))
+            self._agenda.enter(BACKLOG_POLL_SECONDS, 0, self._alternate_outages, (is_wide,))
             return
         self.begin_outage(is_wide=is_wide)
         seconds = self._rng.uniform(*OUTAGE_SECONDS)

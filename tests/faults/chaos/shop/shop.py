@@ -79,14 +79,15 @@ class Shop:
             case TripBooked(name):
                 return self._book_trip(name)
             case ledger.Placed(name):
+                lets_ledger_go_first = self._site.is_long and name.endswith("-1")  # One order of each pair.
+                if lets_ledger_go_first:
+                    self._fail_until_posted(event)
                 # Compete with the ledger for the same effect.
-                if self._site.is_long and name.endswith("-1"):
-                    self._wait_for_ledger(event)
                 send = partial(self._site.send, ledger.PAYOUT, ledger.key_of(event, ledger.PAYOUT), CURSOR)
                 return [Intent(event.effect_key(ledger.PAYOUT), send, self._site.look_up), self._intent(name, "thank")]
         return []
 
-    def _wait_for_ledger(self, event: Committed) -> None:
+    def _fail_until_posted(self, event: Committed) -> None:
         """Fail until the ledger has reached the order's payout. Otherwise, the shop would win every race."""
         posted = self._journal.record(ledger.key_of(event, ledger.POST))
         if posted is None or posted.phase != "accepted":
