@@ -1,6 +1,7 @@
 """The figures in the README and the documentation match the saved results of the benchmarks."""
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -22,11 +23,18 @@ def quotes(path: str, *numbers: str | float) -> bool:
     return any(wanted <= set(NUMBER.findall(text)) for text in paragraphs)
 
 
-def table(path: str, caption: str) -> list[list[str]]:
-    """Return the rows of the first table after a caption, without its header."""
-    found = re.search(r"(^\|.*\n)+", read(path).partition(caption)[2], re.MULTILINE)
-    assert found, f"{path} has no table after {caption!r}"
+def first_table(text: str) -> list[list[str]]:
+    """Return the rows of the first table in a text, without its header."""
+    found = re.search(r"(^\|.*\n)+", text, re.MULTILINE)
+    assert found, "the text has no table"
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in found[0].splitlines()[2:]]
+
+
+def table(path: str, caption: str) -> list[list[str]]:
+    """Return the rows of the first table after a caption."""
+    text = read(path)
+    assert caption in text, f"{path} has no caption {caption!r}"
+    return first_table(text.partition(caption)[2])
 
 
 def saved(part: str, caption: str) -> list[list[str]]:
@@ -42,34 +50,20 @@ def select(rows: list[list[str]], *columns: int) -> list[list[str]]:
 def quoted_tables() -> list[list[list[str]]]:
     """Return the first table of each section, whatever its heading says."""
     sections = read(PAGE).split("\n#")
-    return [table(PAGE, section.partition("\n|")[0]) for section in sections if "\n|" in section]
+    return [first_table(f"{section}\n") for section in sections if "\n|" in section]
 
 
-def measured_version(*parts: str) -> str:
-    results = [read(f"benchmarks/results/{part}.md") for part in parts]
-    [version] = {text.split("Measured with version ")[1].split()[0] for text in results}
-    return version
+def measured_version(path: Path) -> str:
+    return path.read_text(encoding="utf-8").split("Measured with version ")[1].split()[0]
 
 
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
-    version = measured_version(
-        "overview",
-        "latency/requests",
-        "latency/tail",
-        "regressions/calls",
-        "regressions/recover",
-        "regressions/standby",
-        "scale/timers",
-        "throughput/events",
-        "throughput/lock",
-        "throughput/mirror",
-    )
-    introduction, *sections = read(PAGE).split("\n#")
-    time_to_store = saved("scale/million", "## Local files")[0][-1]
-    [million_events] = [section for section in sections if time_to_store in section]
+    results = (ROOT / "benchmarks/results").rglob("*.md")
+    current = [path for path in results if "-rc" not in path.name]  # Older results are named after their version.
+    [version] = {measured_version(path) for path in current}
+    introduction = read(PAGE).partition("\n#")[0]
 
     assert version in introduction
-    assert measured_version("scale/million") in million_events
 
 
 @pytest.mark.parametrize(
@@ -90,28 +84,25 @@ def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple
     assert select(saved(part, caption), *columns) in quoted_tables()
 
 
-@pytest.mark.parametrize(
-    "part, local_caption, column",
-    [("regressions/recover", "## LMDB", 3), ("regressions/calls", "## LMDB", 3), ("scale/million", "## Local", 2)],
-)
-def test_every_row_is_quoted_for_both_stores(part: str, local_caption: str, column: int) -> None:
-    pairs = zip(saved(part, local_caption), saved(part, "## PostgreSQL"), strict=True)
+@pytest.mark.parametrize("part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2)])
+def test_every_row_is_quoted_for_both_stores(part: str, column: int) -> None:
+    pairs = zip(saved(part, "## LMDB"), saved(part, "## PostgreSQL"), strict=True)
 
     assert [[lmdb[0], lmdb[column], postgres[column]] for lmdb, postgres in pairs] in quoted_tables()
 
 
 def test_latency_beside_failing_tenants_matches() -> None:
-    *rows, _thread_pool = saved("overview", "A few failing tenants")
+    *rows, _thread_pool = saved("latency/tenants", "A few failing tenants")
     _, median, p99, *_ = rows[0]
 
     assert select(rows, 0, 1, 2, 4) in quoted_tables()
     assert quotes("README.md", median, p99)
 
 
-def test_latency_in_the_longer_run_with_failing_tenants_matches() -> None:
-    _, median, p99, *_ = saved("latency/tenants", "A few failing tenants")[0]
+def test_latency_in_the_shorter_run_with_failing_tenants_matches() -> None:
+    _, median, p99, *_ = saved("overview", "A few failing tenants")[0]
 
-    assert quotes(PAGE, measured_version("latency/tenants"), median, p99)
+    assert quotes(PAGE, median, p99)
 
 
 def test_latency_beside_slow_effects_matches() -> None:
@@ -152,3 +143,13 @@ def test_latency_of_timers_matches() -> None:
     for store in STORES:
         median, p99, _memory = (row[1] for row in saved("scale/timers", f"{store}: 100 timers"))
         assert quotes(PAGE, median, p99)
+
+
+def test_pauses_behind_a_backlog_match() -> None:
+    measured = []
+    for outage in read("benchmarks/results/scale/blocked.md").split("\n### ")[1:]:
+        first_read, _, restart, _ = first_table(outage.partition("Latency in ms")[2])
+        memory, *_ = first_table(outage.partition("memory and reads")[2])
+        measured.append([first_read[-1], restart[-1], memory[1]])
+
+    assert measured in [[row[2:] for row in rows] for rows in quoted_tables()]
