@@ -370,7 +370,7 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
             assert "journal cursor" not in output
             preview = printed_command(output[output.index("To preview dismissing") :], "skip")
-            assert "Nothing would be dismissed unless you force it" in terminal.execute(preview, 0)
+            assert "Nothing would be dismissed unless you force it (--force" in terminal.execute(preview, 0)
             assert "dismissed 0 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
             terminal.paste(output, "skip")
             second = tenants.at[f"{HOSTILE}-2"]
