@@ -38,6 +38,7 @@ _RECORD_FIELDS: Final = {
     "via",
     "reason",
     "error",
+    "gave_up",
     "floor",
     "epoch",
 }

@@ -16,7 +16,9 @@ from journal._effects.after_restore.changes import digest_of
 from journal._effects.ledger import OWNER_DEAD, idempotency_key
 from journal._format.records import (
     ACCEPTED,
+    COMPENSATION_FAILED,
     INTENT,
+    UNWANTED,
     CompactionRecord,
     LogRecord,
     OperationRecord,
@@ -113,7 +115,7 @@ class EventLog:
                 fields = {"key": record.key, "elapsed_ms": milliseconds(seconds), **ids_of(record.key)}
             else:
                 level, event, fields = _describe(record)
-            if level == "warning" and notes_crash(event, fields):
+            if level == "warning" and is_routine(event, fields):
                 level = "info"
             if self.secret is not None:
                 fields["content_digest"] = digest_of(self.secret, record)
@@ -138,6 +140,7 @@ class EventLog:
             "via": record.via and record.via.label,
             "reason": record.reason,
             "error": record.error,
+            "gave_up": record.gave_up,
             "elapsed_ms": None if record.phase is INTENT else milliseconds(seconds),
             **ids,
         }
@@ -158,9 +161,12 @@ class EventLog:
             self.emit("error", event, reason=error.reason)
 
 
-def notes_crash(event: str, fields: Mapping[str, Any]) -> bool:
-    """Return whether a record's line only notes a crash. It is no warning, because recovery usually settles that."""
-    return event == "effect_unresolved" and fields.get("reason") == OWNER_DEAD
+def is_routine(event: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether a record's line is no warning, although it reports that an effect hasn't succeeded."""
+    if event == "effect_unresolved":
+        return fields.get("reason") == OWNER_DEAD  # Recovery usually settles a crash.
+    is_cancellation = event == "effect_failed" and fields.get("gave_up") == UNWANTED
+    return is_cancellation and fields.get("reason") != COMPENSATION_FAILED
 
 
 def milliseconds(seconds: float | None) -> float | None:

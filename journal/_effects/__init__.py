@@ -44,6 +44,7 @@ Start reading at `protocol`. It uses these modules:
     lookups             asks the provider about an attempt that has no outcome
     permanent_failures  finds an earlier `permanent` exception, which changes what a lookup's answer means
     handlers            decides whether a permanent failure goes to the intent's `on_permanent_failure`
+    giving_up           decides whether `give_up_if` or `give_up_after` forbids another attempt, and records that
     endings             ends an attempt whose outcome is unknown or cannot be recorded
     ledger              defines the allowed transitions, and builds their writes
 

@@ -217,4 +217,6 @@ def _error_for_waiters(progress: Progress, error: BaseException) -> BaseExceptio
 
 
 def _ending(state: State, phase: Phase, at: int, reason: _Reason, error: str | None) -> StoredEffectEvent:
+    if ledger.has_succeeded(state.record):  # However this repeat has ended, the record must keep showing the success.
+        return follow(state, RELEASED, at, reason=ledger.PROOF_REJECTED, error=error, may_have_happened=True)
     return follow(state, phase, at, reason=reason, error=error, may_have_happened=state.record.may_have_happened)

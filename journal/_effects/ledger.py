@@ -43,6 +43,12 @@ OWNER_DEAD: Final = "owner-dead"
 REPEATS_SUCCESS: Final = "repeats-success"
 """The reason of an intent that repeats an effect whose logged success a restore has lost."""
 
+PROOF_REJECTED: Final = "proof-rejected"
+"""The reason of a release after `run` has returned something that cannot be stored, and of the attempts after it."""
+
+_FIRST_ATTEMPTS_MAX: Final = 8
+"""The events for which a record keeps the time of their first attempt. Thousands of events may share one key."""
+
 _PUBLIC_PHASES: Final[dict[records.Phase, EffectPhase]] = {
     records.INTENT: "intent",
     records.RELEASED: "intent",
@@ -62,7 +68,7 @@ TRANSITIONS: Final[dict[records.Phase | None, frozenset[records.Phase]]] = {
     records.ACCEPTED: frozenset({records.ACCEPTED, records.CLEARED}),
     records.CLEARED: frozenset({records.INTENT}),
 }
-"""The phases that may follow each phase."""
+"""The phases that may follow each phase. Giving up is no transition of an attempt, and has its own function."""
 
 OPERATOR_ONLY: Final = frozenset(
     {(records.ACCEPTED, records.ACCEPTED)} | {(records.UNCERTAIN, outcome) for outcome in _OUTCOMES}
@@ -116,6 +122,51 @@ def restart(
         consumer=first.consumer or last.consumer,
         stream_hash=first.stream_hash if first.event_position else last.stream_hash,
         may_have_happened=may_have_happened(last),
+        reason=PROOF_REJECTED if has_succeeded(last) else None,
+        first_attempts=first_attempts(last),
+    )
+
+
+def first_attempts(last: records.StoredEffectEvent) -> tuple[tuple[int, int], ...]:
+    """Return `(event_position, time)` for the first attempt of each event, up to and including the record `last`."""
+    is_known = last.event_position in dict(last.first_attempts)
+    has_run = last.attempts > 0 and last.reason != NOT_STARTED
+    if is_known or not has_run:
+        return last.first_attempts
+    # Keep the earliest events. If they were replaced, many events that take turns would never reach `give_up_after`.
+    earliest = last.first_attempts[: _FIRST_ATTEMPTS_MAX - 1]
+    return (*earliest, (last.event_position, started_at(last)))
+
+
+def started_at(entry: records.StoredEffectEvent) -> int:
+    """Return when the latest attempt of an unfinished effect began."""
+    return entry.started_at or entry.at
+
+
+def give_up(
+    state: State | None, first: records.StoredEffectEvent, cause: records.GiveUpCause, reason: str, error: str
+) -> records.StoredEffectEvent:
+    """Build the permanent failure that takes the place of another attempt, and so follows no intent of its own.
+
+    `first` is the intent that would have started the attempt, built as if the key had no history.
+    """
+    if state is not None and state.record.phase in SETTLED:
+        raise InvalidTransitionError(f"giving up after {state.record.phase!r}")
+    failure = msgspec.structs.replace(
+        first, phase=records.FAILED, via=records.VIA_RUN, attempts=0, not_after=0, reason=reason, error=error
+    )
+    if state is None or state.record.phase is records.CLEARED:
+        return msgspec.structs.replace(failure, previous=state.position if state else 0, gave_up=cause)
+    last = state.record
+    return msgspec.structs.replace(
+        failure,
+        previous=state.position,
+        first_at=last.first_at,
+        attempts=last.attempts,
+        started_at=started_at(last),
+        request=first.request or last.request,
+        first_attempts=first_attempts(last),
+        gave_up=cause,
     )
 
 
@@ -134,11 +185,11 @@ def follow(
     """Build the next record after `state`, with the given fields. For an intent, use `restart`."""
     last = state.record
     check_transition(last.phase, phase, last.guarantee, via)
-    not_after = started_at = 0
+    not_after = attempt_at = 0
     if phase is records.RELEASED or phase is records.FAILED:
         grace = last.grace
         not_after = last.not_after
-        started_at = last.started_at or last.at
+        attempt_at = started_at(last)
     return records.StoredEffectEvent(
         phase=phase,
         key=last.key,
@@ -156,10 +207,11 @@ def follow(
         proof=proof,
         reason=reason,
         error=error,
-        started_at=started_at,
+        started_at=attempt_at,
         may_have_happened=may_have_happened,
         consumer=last.consumer,
         stream_hash=last.stream_hash,
+        first_attempts=last.first_attempts,
     )
 
 
@@ -197,7 +249,7 @@ def conclude(state: State | None, entries: Sequence[records.StoredEffectEvent]) 
     """Act like `advance` for `entries` that end with an outcome, which may be a permanent failure."""
     write = advance(state, entries, OUTCOME)
     outcome = entries[-1]
-    if is_handled(outcome) or is_failed_compensation(outcome):  # 1.0.0rc6 would send the effect again.
+    if outcome.is_finished_failure or is_failed_compensation(outcome):  # 1.0.0rc6 would send the effect again.
         write.level = records.TIMERS_LEVEL
     return write
 
@@ -266,16 +318,18 @@ def is_found(entry: records.StoredEffectEvent) -> bool:
 
 def is_found_after_refusal(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect's lookup has found a result that may be a success or the request that failed."""
-    return is_found(entry) and needs_operator(entry)
+    return is_found(entry) and _is_contradicted(entry)
 
 
 def needs_operator(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect is uncertain in a way that no `on_uncertain` may pass."""
-    return entry.via is records.VIA_RECONCILE and entry.reason in (
-        PERMANENT_FAILURE,
-        "found-after-refusal",
-        "acknowledged-lost",
-    )
+    return entry.gave_up is not None or _is_contradicted(entry)
+
+
+def _is_contradicted(entry: records.StoredEffectEvent) -> bool:
+    """Return whether an uncertain effect has also failed permanently, or may have been undone."""
+    reasons = (PERMANENT_FAILURE, "found-after-refusal", "acknowledged-lost")
+    return entry.via is records.VIA_RECONCILE and entry.reason in reasons
 
 
 def is_logged_success(entry: records.StoredEffectEvent) -> bool:
@@ -285,7 +339,7 @@ def is_logged_success(entry: records.StoredEffectEvent) -> bool:
 
 def has_succeeded(entry: records.StoredEffectEvent) -> bool:
     """Return whether `run` returned a result that could not be stored."""
-    return entry.phase is records.RELEASED and entry.reason == "proof-rejected"
+    return entry.reason == PROOF_REJECTED and entry.phase in (records.RELEASED, records.INTENT)
 
 
 def is_unconfirmed_failure(entry: records.StoredEffectEvent) -> bool:
@@ -307,7 +361,7 @@ def is_in_grace(entry: records.StoredEffectEvent, now: int) -> bool:
 
 
 def is_permanent(entry: records.StoredEffectEvent) -> bool:
-    """Return whether an effect failed with an exception that was declared as permanent."""
+    """Return whether an effect has failed with an exception that was declared as permanent, or by giving up."""
     return entry.via is records.VIA_RUN and entry.reason in records.PERMANENT_REASONS
 
 
@@ -318,7 +372,7 @@ def is_handled(entry: records.StoredEffectEvent) -> bool:
 
 def is_unhandled(entry: records.StoredEffectEvent) -> bool:
     """Return whether a permanent failure has ended its event, which an operator can resend or dismiss."""
-    return is_permanent(entry) and not is_handled(entry)
+    return is_permanent(entry) and not entry.is_finished_failure
 
 
 def is_failed_compensation(entry: records.StoredEffectEvent) -> bool:
@@ -361,6 +415,7 @@ def record_of(state: State | None) -> EffectRecord | None:
         error=entry.error,
         owner=entry.owner,
         position=entry.position,
+        gave_up=entry.gave_up,
     )
 
 
@@ -390,6 +445,7 @@ def event_of(row: State) -> EffectEvent:
         reason=entry.reason,
         error=entry.error,
         owner=f"{entry.owner:016x}" if entry.owner else "",
+        gave_up=entry.gave_up,
     )
 
 

@@ -21,7 +21,7 @@ from journal._core.requests import (
     Steps,
 )
 from journal._core.validation import describe_mistake
-from journal._effects import handlers, intents, ledger, permanent_failures
+from journal._effects import giving_up, handlers, intents, ledger, permanent_failures
 from journal._effects.after_restore import logged_effects, lost_attempts
 from journal._effects.after_restore.rules import DOUBTS, Doubt
 from journal._effects.calls import Progress
@@ -39,6 +39,7 @@ from journal._format.records import (
     UNCERTAIN,
     VIA_RECONCILE,
     VIA_RUN,
+    GiveUpCause,
     StoredEffectEvent,
 )
 from journal._store import (
@@ -101,15 +102,15 @@ def look_up(
         unconfirmed = follow(attempt, RELEASED, lookup.asked_at, reason=ledger.UNCONFIRMED, error=lost_failure)
         yield from _record(lookup, unconfirmed)
         return None
-    if call.intent.reconcile is None:
-        return (yield from _not_found(lookup, None))
     has_crashed = suspicion is None and attempt.record.phase is INTENT and owner is None
-    must_start_grace = has_crashed and attempt.record.grace > 0
-    # With this option, even `None` has to wait for the grace period, so record the crash now. Otherwise only
-    # `NotPerformed` has to wait, and we can save the commit unless the lookup raises it.
-    if must_start_grace and call.ctx.uncertain_after_grace:
+    must_start_grace = has_crashed and attempt.record.grace > 0 and not ledger.has_succeeded(attempt.record)
+    # If even `None` has to wait for the grace period, record the crash now. Otherwise only `NotPerformed` has to wait,
+    # and we can save the commit unless the lookup raises it.
+    if must_start_grace and _delays_every_answer(progress):
         yield _start_grace(lookup)
         return None
+    if call.intent.reconcile is None:
+        return (yield from _not_found(lookup, None))
 
     progress.has_called = True
     request = Reconcile(call.intent.reconcile, attempt.record, call.options.reconcile_timeout)
@@ -118,10 +119,10 @@ def look_up(
         answer = yield request
         _check_answer(answer)
     except DeadlineError as error:
-        return (yield from _stay_open(lookup, "reconcile-timeout", error))
+        return (yield from _not_answered(lookup, "reconcile-timeout", error))
     except Exception as error:  # noqa: BLE001 - chained
         if not is_negative_answer(error):
-            return (yield from _stay_open(lookup, "reconcile-failed", error))
+            return (yield from _not_answered(lookup, "reconcile-failed", error))
         denial = error
     if denial is not None and must_start_grace:
         released = ledger.state_after((yield from _start_grace(lookup)))
@@ -133,9 +134,26 @@ def look_up(
     return (yield from _found(lookup, answer))
 
 
+def give_up(
+    progress: Progress,
+    cause: GiveUpCause,
+    state: State | None,
+    owner: OwnerStatus | None,
+    suspicion: lost_attempts.Suspicion | None,
+) -> Steps[State | None]:
+    """Give up an effect, but first look up any attempt that may have happened. The result is that of `look_up`."""
+    if suspicion is not None or ledger.is_open(state):
+        return (yield from look_up(progress, state, owner, suspicion))
+    yield from giving_up.record(progress, state, cause, handlers.failure_reason(progress.call))
+    return None
+
+
 def record_handled(progress: Progress, state: State | None, error: str) -> Steps[None]:
     """Record the result of `handlers.unrecorded_failure` in place of a lookup. The caller then reads the state."""
     call = progress.call
+    if call.logged is not None and call.logged.gave_up:
+        yield from giving_up.record(progress, state, call.logged.gave_up, HANDLED)
+        return
     attempt = state
     if attempt is None or attempt.record.phase not in (INTENT, RELEASED):
         attempt = Row(b"", PRECEDING, intents.new_event(progress, state))
@@ -174,12 +192,47 @@ def _doubted(lookup: _Lookup, doubt: Doubt, proof: bytes | None = None) -> Store
     return follow(lookup.attempt, UNCERTAIN, now, VIA_RECONCILE, proof=proof, reason=doubt, error=error)
 
 
+def _not_answered(lookup: _Lookup, reason: UnresolvedReason, error: Exception) -> Steps[State | None]:
+    """Continue after `reconcile` has failed, which is likely while the provider is down."""
+    if _may_repeat(lookup):
+        return (yield from _repeat(lookup))
+    if _may_fail_in_doubt(lookup):
+        return (yield from _not_found(lookup, None))
+    return (yield from _stay_open(lookup, reason, error))
+
+
+def _may_repeat(lookup: _Lookup) -> bool:
+    """Return whether the effect could have been sent again, and the lookup only came first in the hope of an answer."""
+    progress = lookup.progress
+    is_ordinary = lookup.suspicion is None and progress.give_up_cause is None
+    return is_ordinary and progress.call.is_repeatable(lookup.attempt.record)
+
+
+def _repeat(lookup: _Lookup) -> Steps[State | None]:
+    progress = lookup.progress
+    if progress.call.can_give_up and (yield from giving_up.find_cause(progress, lookup.state)):
+        return None  # It became unwanted during the lookup. The caller decides again.
+    yield from intents.record(progress, lookup.state, [intents.new_event(progress, lookup.state)])
+    return None
+
+
+def _may_fail_in_doubt(lookup: _Lookup) -> bool:
+    """Return whether an effect that gives up may end its event although its outcome stays unknown."""
+    progress = lookup.progress
+    is_giving_up = progress.give_up_cause is not None and lookup.suspicion is None
+    return is_giving_up and progress.call.intent.on_uncertain == "continue"
+
+
 def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]:
     """Act on `recovery.NEGATIVE_ANSWERS`. `denial` is the lookup's `NotPerformed`, or `None` if it cannot tell."""
     progress, attempt = lookup.progress, lookup.attempt
     ctx = progress.call.ctx
-    was_asked = progress.call.intent.reconcile is not None
-    needs_grace = was_asked and _needs_grace(lookup, denial)
+    # Within the grace period, a repeat is better than waiting, unless the lookup has an answer that only needs time.
+    has_no_answer = denial is None or ledger.has_succeeded(attempt.record)
+    if has_no_answer and _may_repeat(lookup):
+        return (yield from _repeat(lookup))
+    may_wait = progress.call.intent.reconcile is not None or progress.give_up_cause is not None
+    needs_grace = may_wait and _needs_grace(lookup, denial)
     if needs_grace:
         due_at = yield from _quiet_after_restore(lookup)
         if lookup.asked_at < due_at:
@@ -188,10 +241,12 @@ def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]
         return (yield from _not_found_by_probe(lookup, lookup.suspicion, denial))
 
     grace = attempt.record.grace if needs_grace else 0
-    quiet_at = _quiet_at(attempt.record, lookup.owner, grace) if was_asked else 0
+    quiet_at = _quiet_at(attempt.record, lookup.owner, grace) if may_wait else 0
     if_unknown, if_not_performed = NEGATIVE_ANSWERS[_knowledge(lookup, quiet_at)]
     action = if_unknown if denial is None else if_not_performed
     if action == "run" and (yield from _has_logged_success(progress)):
+        if _may_repeat(lookup):
+            return (yield from _repeat(lookup))
         return (yield from _record(lookup, _doubted(lookup, "success-denied")))
     match action:
         case "run" if ledger.is_unconfirmed_failure(attempt.record):
@@ -202,9 +257,16 @@ def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]
         case "run":
             text = None if denial is None else error_text(denial, ctx.redact)
             failed = follow(attempt, FAILED, ctx.now(), VIA_RECONCILE, reason="not-performed", error=text)
+            if progress.call.can_give_up:  # The caller decides again, because the lookup may have taken long.
+                yield from _record(lookup, failed)
+                return None
             intent = intents.new_event(progress, Row(b"", PRECEDING, failed))
             yield from intents.record(progress, lookup.state, [failed, intent])
             return None
+        case "uncertain" if progress.give_up_cause and _may_fail_in_doubt(lookup):
+            kind = handlers.unhandled_reason(progress.call)
+            yield from giving_up.record(progress, lookup.state, progress.give_up_cause, kind, may_have_happened=True)
+            return None  # The caller reads the failure, and raises it.
         case "uncertain":
             return (yield from _record_uncertain(lookup))
         case "too-early":
@@ -228,12 +290,20 @@ def _has_logged_success(progress: Progress) -> Steps[bool]:
     return (yield from Read(partial(has_lost_success, state=progress.last_seen)))
 
 
+def _delays_every_answer(progress: Progress) -> bool:
+    """Return whether even an unknown outcome is recorded only after the grace period."""
+    # Once an effect has given up, a later event may undo it. That must not overtake a request that is still on its way.
+    if progress.give_up_cause is not None:
+        return True
+    return progress.call.ctx.uncertain_after_grace and progress.call.intent.reconcile is not None
+
+
 def _needs_grace(lookup: _Lookup, denial: Exception | None) -> bool:
     """Return whether a negative answer counts only after the grace period.
 
-    Without `uncertain_after_grace`, `None` is delayed only if it would run the effect, or follows a permanent failure.
+    Usually, `None` is delayed only if it would run the effect, or follows a permanent failure.
     """
-    if denial is not None or lookup.progress.call.ctx.uncertain_after_grace:
+    if denial is not None or _delays_every_answer(lookup.progress):
         return True
     if lookup.suspicion is None:
         return ledger.is_unconfirmed_failure(lookup.attempt.record)
@@ -262,6 +332,12 @@ def _not_found_by_probe(
     probe = suspicion.probe
     if probe.failure:
         is_in_doubt = denial is None and permanent_failures.is_logged_in_doubt(call, lookup.state)
+        if call.logged is not None and call.logged.gave_up:
+            kind = handlers.unhandled_reason(call)
+            yield from giving_up.record(
+                lookup.progress, lookup.state, call.logged.gave_up, kind, may_have_happened=is_in_doubt
+            )
+            return None
         failed = follow(
             lookup.attempt,
             FAILED,
@@ -284,6 +360,10 @@ def _not_found_by_probe(
 
 def _record(lookup: _Lookup, outcome: StoredEffectEvent) -> Steps[State | None]:
     progress = lookup.progress
+    is_in_doubt = outcome.phase is UNCERTAIN and not ledger.is_logged_success(outcome)
+    if is_in_doubt and progress.give_up_cause is not None:
+        error = outcome.error or giving_up.describe(progress.give_up_cause, lookup.state)
+        outcome = msgspec.structs.replace(outcome, gave_up=progress.give_up_cause, error=error)
     entries = [outcome] if lookup.attempt is lookup.state else [lookup.attempt.record, outcome]
     write = ledger.conclude(lookup.state, entries)
     accounts_for_logs = outcome.phase is ACCEPTED or outcome.reason in (HANDLED, "success-denied")

@@ -24,9 +24,9 @@ _IDEMPOTENT_ADVICE: Final = (
     "or idempotent='forever' if a repeat is always safe."
 )
 _other_options: Final = attrgetter(
-    "permanent", "not_performed", "on_uncertain", "grace", "run_timeout", "reconcile_timeout"
+    "permanent", "not_performed", "on_uncertain", "grace", "run_timeout", "reconcile_timeout", "give_up_after"
 )
-"""Returns every option of an `Intent` except `idempotent`."""
+"""Returns every option of an `Intent` except `idempotent` and the functions."""
 _PLAIN_INTENT: Final = Intent("plain", run=lambda: None)
 _OTHER_DEFAULTS: Final = _other_options(_PLAIN_INTENT)
 
@@ -37,6 +37,7 @@ class EffectOptions(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         window: The nanoseconds for which the provider ignores duplicates, or 0 if there is no such limit.
         grace: In seconds, like the two timeouts. `None` means the journal's default, here and in `run_timeout`.
+        give_up_after: In nanoseconds, or 0 if the effect is retried without a limit.
     """
 
     guarantee: Guarantee
@@ -46,6 +47,7 @@ class EffectOptions(msgspec.Struct, frozen=True, gc=False):
     grace: float | None
     run_timeout: float | None
     reconcile_timeout: float
+    give_up_after: int
 
 
 def check_options(
@@ -57,6 +59,7 @@ def check_options(
     grace: Any,
     run_timeout: Any,
     reconcile_timeout: Any = RECONCILE_TIMEOUT_SECONDS,
+    give_up_after: Any = None,
 ) -> EffectOptions:
     """Return an effect's options, or raise `TypeError` or `ValueError`."""
     check_choice(on_uncertain, "on_uncertain", "stop", "continue")
@@ -79,6 +82,7 @@ def check_options(
         grace=grace,
         run_timeout=run_timeout,
         reconcile_timeout=reconcile_timeout,
+        give_up_after=0 if give_up_after is None else _period(give_up_after),
     )
 
 
@@ -108,6 +112,7 @@ def _check_intent(intent: Intent, idempotent: Any) -> EffectOptions:
         grace=intent.grace,
         run_timeout=intent.run_timeout,
         reconcile_timeout=intent.reconcile_timeout,
+        give_up_after=intent.give_up_after,
     )
 
 
@@ -132,6 +137,12 @@ def _window(idempotent: Any) -> int:
         return nanoseconds(to_seconds(idempotent, "idempotent", allow_zero=False))
     except ValueError as error:
         raise ValueError(f"{error}. Pass 'forever' if a repeat is always safe, or False if it never is.") from None
+
+
+def _period(give_up_after: Any) -> int:
+    if not isinstance(give_up_after, timedelta):  # A number could be meant as attempts, seconds or days.
+        raise TypeError(f"give_up_after must be a timedelta, such as timedelta(days=3), not {give_up_after!r}")
+    return nanoseconds(to_seconds(give_up_after, "give_up_after", allow_zero=False))
 
 
 def _permanent_types(permanent: Any) -> tuple[type[Exception], ...]:

@@ -36,6 +36,10 @@ _CANNOT_CONFIRM: Final = (
     "it failed permanently, but on_permanent_failure was not called, because an earlier attempt may have succeeded. "
     "Check the provider's records, and resolve the effect."
 )
+_REPEAT_FAILED: Final = (
+    "it happened, but its result could not be stored, and the attempt to get the result again has failed. "
+    "Call it again, or resolve it with a result."
+)
 
 
 def record_success(progress: Progress, started: State, value: Any) -> Steps[State]:
@@ -74,6 +78,8 @@ def record_success(progress: Progress, started: State, value: Any) -> Steps[Stat
 def record_failure(progress: Progress, started: State, error: Exception) -> Steps[State]:
     """Record an exception from `run`, and raise. Return only if another process has settled the effect meanwhile."""
     call = progress.call
+    if ledger.has_succeeded(started.record):  # No failure of a repeat can undo that.
+        return (yield from endings.release(progress, started, "proof-rejected", error, _REPEAT_FAILED))
     failure_kind = classify(error, permanent=call.options.permanent, not_performed=call.options.not_performed)
     did_nothing = failure_kind is not None
     if not did_nothing and call.options.guarantee is AT_MOST_ONCE:  # Recording a failure would let it run again.
@@ -127,7 +133,8 @@ def _may_hide_success(call: EffectCall, started: State, reason: str, error: Exce
     if not started.record.may_have_happened:
         return False
     is_listed_as_permanent = reason != "run-failed" and isinstance(error, call.options.permanent)
-    if is_listed_as_permanent and has_mark(error, INCONCLUSIVE):
+    can_be_checked = call.intent.reconcile is not None
+    if (is_listed_as_permanent or can_be_checked) and has_mark(error, INCONCLUSIVE):
         return True
     if not call.ctx.store.is_restored:
         return False
@@ -139,5 +146,6 @@ def _reject_result(progress: Progress, started: State, value: Any, error: Except
         mistake = TypeError(describe_mistake("the effect's decorator", value))
         return (yield from record_failure(progress, started, mark_unsent(mistake)))
     advice = describe_mistake("run", value)
-    advice = advice and f"{advice}; then resolve it if it happened, or else clear it"
+    if advice:
+        advice = f"{advice}; then resolve it if it happened, or else clear it"
     return (yield from endings.release(progress, started, "proof-rejected", error, advice))

@@ -25,8 +25,10 @@ def is_logged_as_unconfirmed(call: EffectCall) -> bool:
 
 def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
     """Return whether the permanent failure in the old logs may have followed an attempt that succeeded."""
-    # Other effects are not repeated while in doubt.
-    if call.logged is None or call.options.guarantee is not IDEMPOTENT:
+    if call.logged is None:
+        return False
+    # Other effects are not repeated while in doubt, and so can fail in doubt only by giving up.
+    if call.options.guarantee is not IDEMPOTENT and not call.logged.gave_up:
         return False
     return call.logged.is_failure_in_doubt or ledger.is_open(state)
 

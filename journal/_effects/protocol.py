@@ -22,7 +22,7 @@ from journal._core.requests import (
     Run,
     Steps,
 )
-from journal._effects import endings, handlers, intents, late_records, ledger, lookups, outcomes
+from journal._effects import endings, giving_up, handlers, intents, late_records, ledger, lookups, outcomes
 from journal._effects.after_restore import changes, lost_attempts
 from journal._effects.calls import EffectCall, Progress
 from journal._effects.ledger import SETTLED, State, record_of
@@ -55,7 +55,7 @@ def settle(progress: Progress) -> Steps[State]:
     store = call.ctx.store
     # Starting without a read only pays if the key is probably new, and is only safe if no restore has lost its records.
     is_readonly = not store.owner
-    must_read = progress.last_seen is not None or store.is_restored or is_readonly
+    must_read = progress.last_seen is not None or store.is_restored or is_readonly or call.can_give_up
     while progress.lease is None:
         if must_read and (state := (yield from call.read_state())) is not None:
             _check_same_call(call, state)
@@ -97,6 +97,10 @@ def _settle_locked(progress: Progress, must_read: bool) -> Steps[State]:
             yield from _wait(call, state, owner, PollDelay(0) if progress.must_stop() else pause)
         elif (failure := handlers.unrecorded_failure(call, state)) is not None:
             yield from lookups.record_handled(progress, state, failure)
+        elif call.can_give_up and (cause := (yield from giving_up.find_cause(progress, state))):
+            settled = yield from lookups.give_up(progress, cause, state, owner, suspicion)
+            if settled is not None:
+                return settled
         elif verdict is Verdict.START:
             yield from intents.record(progress, state, [intents.new_event(progress, state)])  # 3. Record the intent.
         else:
@@ -159,6 +163,7 @@ def _decide(
     call, state = progress.call, progress.last_seen
     if progress.check_halted is not None:
         progress.check_halted(call.event_position)
+    progress.restored_at = call.ctx.store.restored_at
     owner = None
     if state is not None:
         _check_same_call(call, state)
@@ -189,7 +194,7 @@ def _verdict(
     if state is None or phase == "none":
         return decide("none", False, may_be_lost)
 
-    is_repeatable = progress.call.is_repeatable(state.record)
+    is_repeatable = progress.call.repeats_before_lookup(state.record)
     if suspicion is not None and suspicion.forbids_repeat:
         is_repeatable = False
 

@@ -21,7 +21,6 @@ from journal._effects.ledger import (
     REPEATS_SUCCESS,
     UNCONFIRMED,
     event_of,
-    is_handled,
     is_open,
     is_permanent,
     is_unconfirmed_failure,
@@ -118,7 +117,8 @@ def last_permanent_failure(
     for row in read_events(reader, state):
         if row.record.phase is CLEARED:
             break
-        if is_permanent(row.record) or is_unconfirmed_failure(row.record):
+        was_rejected = is_permanent(row.record) and not row.record.gave_up
+        if was_rejected or is_unconfirmed_failure(row.record):
             return row.record
     return None
 
@@ -152,10 +152,14 @@ def state_pages(reader: _store.Reader) -> Iterator[list[_store.Row[StoredEffectE
 
 
 def unfinished_pages(reader: _store.Reader, prefix: Key | None) -> Iterator[list[EffectRecord]]:
-    """Iterate over open and failed effects, except for handled failures."""
+    """Iterate over open and failed effects, except for handled failures and unwanted effects."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
-    unfinished = ([row for row in page if row.problem is not None or not is_handled(row.record)] for page in pages)
+    unfinished = (list(filter(_is_unfinished, page)) for page in pages)
     return _record_pages(unfinished, None, sys.maxsize)
+
+
+def _is_unfinished(row: _store.Row[StoredEffectEvent]) -> bool:
+    return row.problem is not None or not row.record.is_finished_failure
 
 
 def _record_pages(

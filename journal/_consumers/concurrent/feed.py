@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 from journal import _store
 from journal._consumers.events.concurrent_source import ConcurrentSource
-from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
+from journal._consumers.events.effect_calls import ConsumerItem, ConsumerWork
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.progress.positions import next_cursor
 from journal._consumers.repairs.known_actions import KnownActions
@@ -23,7 +23,7 @@ from recovery.scheduling.scheduler import UNORDERED, Scheduler
 from recovery.settler import Settler
 
 EventScheduler: TypeAlias = Scheduler[ConsumerWork]
-EventSettler: TypeAlias = Settler[Committed, ConsumerEffect]
+EventSettler: TypeAlias = Settler[Committed, ConsumerItem]
 
 _SEARCH_SECONDS: Final = 0.02
 """A busy walk searches the log this often. It may never sleep long enough for a poll to find a new event."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Self
+from typing import ClassVar, Final
 
 import msgspec
 
 from journal import errors
-from journal._consumers.events import declarations, permanent_failures
+from journal._consumers.events import conditions, declarations, permanent_failures
+from journal._consumers.events.command_calls import ConsumerCommand
 from journal._core import requests
 from journal._effects import endings, ledger, protocol
 from journal._effects.calls import EffectCall, Progress
@@ -38,10 +39,10 @@ class ConsumerEffect(msgspec.Struct):
     encoded_key: bytes
     progress: Progress
     is_accepted: bool = False
+    handler_name: ClassVar[str] = "on_permanent_failure"
 
-    def repeats(self, first: Self) -> bool:
-        call, first_call = self.progress.call, first.progress.call
-        return call.request in (None, first_call.request)
+    def repeats(self, first: object) -> bool:
+        return isinstance(first, ConsumerEffect) and self.progress.call.request in (None, first.progress.call.request)
 
     def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
         call = self.progress.call
@@ -61,9 +62,9 @@ class ConsumerEffect(msgspec.Struct):
             return permanent_failures.ending_of(call, state)
         return EffectEnding("reused") if state.record.phase is records.ACCEPTED else _uncertain(call, state)
 
-    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> requests.Steps[EffectEnding]:
+    def settle(self, following: object, check_halted: Callable[[int], None]) -> requests.Steps[EffectEnding]:
         progress, call = self.progress, self.progress.call
-        progress.following = following.progress if following else None
+        progress.following = following.progress if isinstance(following, ConsumerEffect) else None
         progress.check_halted = check_halted
         yield from declarations.log_if_undeclared(call)
         try:
@@ -92,12 +93,16 @@ class ConsumerEffect(msgspec.Struct):
                     call.ctx.on_consumer_error(error.__cause__)
                 return (yield from _after_permanent_failure(call, error))
             return EffectEnding(_STOP_REASONS[type(error)], error=error)
+        except conditions.ConditionError as wrapper:
+            failure = wrapper.error
+        raise failure  # Outside the except block, so that the wrapper does not become its context.
 
     def withdraw(self) -> requests.Steps[None]:
         return endings.withdraw(self.progress)
 
 
-ConsumerWork = Work[Committed, ConsumerEffect]
+ConsumerItem = ConsumerEffect | ConsumerCommand
+ConsumerWork = Work[Committed, ConsumerItem]
 
 
 def _is_permanent(record: object) -> bool:
@@ -106,7 +111,7 @@ def _is_permanent(record: object) -> bool:
 
 def _after_permanent_failure(call: EffectCall, error: errors.EffectFailedError) -> requests.Steps[EffectEnding]:
     involves_handler = call.has_handler or call.is_compensation or error.record.reason == records.HANDLED
-    if not involves_handler:  # This only saves the read.
+    if not involves_handler and not error.record.gave_up:  # This only saves the read.
         return EffectEnding("permanent")
     state = yield from call.read_state()
     # An operator may have resolved the effect between its failure and this read, so that it is no longer permanent.

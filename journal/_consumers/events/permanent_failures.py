@@ -27,6 +27,10 @@ _CANNOT_COMPENSATE: Final = (
     "an on_permanent_failure needs it, but it has already failed permanently for another caller. "
     "Finish the compensation by hand and skip this event, or change the handler"
 )
+_GAVE_UP_FOR_OTHER: Final = (
+    "it gave up for another event, whose reasons may not apply to this one. "
+    "Give this event's effect a key of its own, or skip this event"
+)
 
 
 def ending_of(call: EffectCall, state: ledger.State) -> EffectEnding:
@@ -34,13 +38,16 @@ def ending_of(call: EffectCall, state: ledger.State) -> EffectEnding:
     if problem := _find_conflict(call, state.record):
         return EffectEnding("conflict", error=EffectConflictError(call.key, problem, ledger.record_of(state)))
     if not ledger.is_handled(state.record):
-        return EffectEnding("permanent")
+        return EffectEnding("unwanted" if state.record.is_finished_failure else "permanent")
     # The error is built from the record alone, so that the handler gets the same one in every replay.
     error = ledger.failed_error(call.key, state)
     return EffectEnding("handled", error=error, is_foreign=not _is_own(call, state.record))
 
 
 def _find_conflict(call: EffectCall, entry: StoredEffectEvent) -> str | None:
+    # Following the record would silently drop this event. Running the effect would let a replay continue the other one.
+    if entry.gave_up and entry.event_position != call.event_position:
+        return _GAVE_UP_FOR_OTHER
     is_handled = ledger.is_handled(entry)
     if _is_own(call, entry):
         return _LACKS_HANDLER if is_handled and not call.has_handler else None

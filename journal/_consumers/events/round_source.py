@@ -11,7 +11,7 @@ from functools import partial
 from itertools import islice
 
 from journal import _store
-from journal._consumers.events.effect_calls import ConsumerWork
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import UnfinishedEffects
 from journal._consumers.progress import deferred, delays
@@ -65,7 +65,9 @@ class RoundSource(CursorSource):
     """Reads the events that the consumer has not passed, and advances the cursor."""
 
     def note_last(self, work: ConsumerWork) -> None:
-        work.effects[-1].progress.companion = partial(self._cursor.save_with, work.committed.position)
+        last = work.effects[-1]
+        if isinstance(last, ConsumerEffect):
+            last.progress.companion = partial(self._cursor.save_with, work.committed.position)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
         if not is_last:  # The consumer takes the last cursor from the result of the walk.

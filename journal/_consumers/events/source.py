@@ -9,8 +9,9 @@ from functools import partial
 from typing import Final
 
 from journal import _store, errors
-from journal._consumers.events import declarations
-from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
+from journal._consumers.events import conditions, declarations
+from journal._consumers.events.command_calls import ConsumerCommand
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerItem, ConsumerWork
 from journal._consumers.events.unfinished_effects import UnfinishedEffects, keys_of
 from journal._consumers.progress import failures
 from journal._consumers.progress.positions import WalkPositions, next_cursor
@@ -27,7 +28,7 @@ from journal._log.streams import check_cursor, cursor_reads, read_floor
 from journal._support.redaction import error_text
 from journal._timers import polling
 from journal.values import Committed, Cursor
-from recovery import Intent, Settled, Stop
+from recovery import Execute, Intent, Settled, Stop
 from recovery.intents import MASKED_TEXT
 from recovery.source import WalkOptions, Work
 
@@ -181,23 +182,43 @@ class JournalSource:
         if self._options.limit is None:
             self._read_through = through
 
-    def prepare(self, intent: Intent, work: ConsumerWork) -> ConsumerEffect:
+    def prepare(self, item: Intent | Execute, work: ConsumerWork) -> ConsumerItem:
         committed = work.committed
-        position = committed.position
-        call = new_call(self._ctx, intent, options_of(intent), position)
+        fence = work.fence or self._fence
+        if isinstance(item, Execute):
+            return ConsumerCommand(
+                self._ctx,
+                self._hooks,
+                item,
+                committed,
+                consumer=self._consumer,
+                fence=fence,
+                on_missing_event=_raise_unless_lost,
+            )
+        intent = item
+        call = new_call(self._ctx, intent, options_of(intent), committed.position)
         call.consumer = self._consumer
-        call.fence = work.fence or self._fence
+        call.fence = fence
         call.event = committed
         call.event_key = _store.identity_key(committed.stream, committed.epoch, committed.op_id)
         call.on_missing_event = _raise_unless_lost
         call.is_undeclared = declarations.is_undeclared(intent)
         if work.handled_keys:
             call.is_compensation = True
+        if intent.give_up_if is not None:
+            call.is_unwanted = partial(conditions.is_unwanted, self._ctx, self._hooks, intent.give_up_if, committed)
         call.trace_ids = trace_ids(committed.metadata)
         return ConsumerEffect(intent, call.encoded_key, Progress(call, must_stop=self._options.must_stop))
 
-    def prefetch(self, effects: list[ConsumerEffect]) -> requests.Steps[None]:
-        keys = [effect.progress.call.row_key for effect in effects]
+    def prefetch(self, items: list[ConsumerItem]) -> requests.Steps[None]:
+        effects = []
+        keys = []
+        for item in items:
+            if isinstance(item, ConsumerEffect):  # A command reads how it has ended in its own turn.
+                effects.append(item)
+                keys.append(item.progress.call.row_key)
+        if not effects:
+            return
         try:
             read = requests.Read(lambda store: store.get(keys), is_long=len(keys) > _store.PAGE_RECORDS)
             # This runs for each settled event, where `yield from` would add about 1% to the work.
@@ -222,8 +243,9 @@ class JournalSource:
     def note_last(self, work: ConsumerWork) -> None:
         """Do nothing, because the caller keeps the cursor."""
 
-    def log_dropped(self, effect: ConsumerEffect) -> requests.Steps[None]:
-        return declarations.log_dropped(effect.progress.call)
+    def log_dropped(self, effect: ConsumerItem) -> requests.Steps[None]:
+        if isinstance(effect, ConsumerEffect):  # Only an identical command is dropped.
+            yield from declarations.log_dropped(effect.progress.call)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
         now = self._ctx.monotonic()

@@ -224,7 +224,8 @@ def _unreported_intent(reader: Reader, state: Row) -> Row[StoredEffectEvent] | N
 def _starts_or_ends_attempt(entry: StoredEffectEvent) -> bool:
     if entry.via is VIA_RECONCILE and entry.reason in DOUBTS:
         return True  # After a restore, a doubt is recorded with an intent that never runs.
-    return entry.phase in (INTENT, RELEASED) or entry.via is VIA_RUN
+    is_reported_by_run = entry.via is VIA_RUN and not entry.gave_up
+    return entry.phase in (INTENT, RELEASED) or is_reported_by_run
 
 
 def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:

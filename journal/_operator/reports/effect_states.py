@@ -32,6 +32,8 @@ ADVICE: Final = {
     "failed-permanently": "The failure is permanent. If you have fixed the cause, you can let the effect run again.",
     "handled": "The effect failed permanently, and on_permanent_failure has replaced the rest of its event. "
     "That is final, and the effect is never sent again.",
+    "unwanted": "The effect was no longer wanted, so it didn't happen, and the rest of its event didn't run. "
+    "That needs nothing more. If its give_up_if was wrong, fix that, and then you can let the effect run again.",
     "handler-pending": "The effect failed permanently, but that could not be recorded as handled yet. "
     "Its on_permanent_failure runs once a retry succeeds in that. The consumer's log has the cause, "
     "which is usually a process of an older release that still has the journal open.",
@@ -41,7 +43,10 @@ ADVICE: Final = {
     "The failure becomes final only if the lookup raises NotPerformed after the grace period.",
     "uncertain-after-refusal": "A retry failed permanently, and no lookup has ruled out an earlier success. "
     "Check the provider, and resolve the effect. If you record that it did not happen, it can run again.",
-    "failed-permanently-in-doubt": "A retry failed permanently, but an earlier attempt may have succeeded. "
+    "uncertain-after-giving-up": "The effect has given up, but an earlier attempt may have succeeded. "
+    "Check the provider, and resolve the effect. If you record that it did not happen, it isn't sent while its "
+    "give_up_if is true, and otherwise gets one more attempt.",
+    "failed-permanently-in-doubt": "The effect failed permanently, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
     "found-after-refusal": "An attempt failed permanently, but the lookup found a result. "
     "Check whether that is the success of an earlier or later attempt, or the failed attempt itself.",
@@ -89,6 +94,8 @@ def state_of(effect: EffectDetail) -> str:
     state = recorded_state(asdict(record), is_found=effect.is_found)
     if state == "started":
         return "running" if effect.worker else "interrupted"
+    if state == "unwanted" and effect.may_have_happened:
+        return "failed-permanently-in-doubt"
     if state in ("failed", "failed-permanently") and effect.may_have_happened:
         return f"{state}-in-doubt"
     if state == "compensation-failed" and effect.may_have_happened:  # It must not be resent without a check.
@@ -109,17 +116,22 @@ def recorded_state(fields: Mapping[str, Any], *, is_found: bool = False) -> str:
     if phase == "uncertain" and has_result:
         return "found-after-restore" if fields["reason"] == "found-after-restore" else "found-after-refusal"
     if (phase, fields["via"], fields["reason"]) == ("failed", "run", records.PERMANENT):
-        return "failed-permanently"
+        return "unwanted" if fields["gave_up"] == records.UNWANTED else "failed-permanently"
+    if phase == "uncertain" and fields["gave_up"] and fields["reason"] is None:
+        return "uncertain-after-giving-up"
     return _BY_REASON.get((phase, fields["reason"])) or _BY_PHASE.get(phase, phase)
 
 
 def shown_via(fields: Mapping[str, Any]) -> str | None:
     """Return how a record came about. An uncertain one has "reconcile" even without a lookup, so that is left out."""
+    if fields.get("gave_up"):  # It is stored as "run", like every permanent failure, but nothing ran.
+        return None
     via: str | None = fields.get("via")
     return None if via == "reconcile" and fields["phase"] == "uncertain" else via
 
 
 def shown_reason(fields: Mapping[str, Any]) -> str | None:
     """Return a record's reason, unless it would read as a second name for the state."""
-    is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), "found-after-refusal", "found-after-restore")
+    other_states = ("found-after-refusal", "found-after-restore", "unwanted")
+    is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), *other_states)
     return None if is_named_by_reason else fields["reason"]

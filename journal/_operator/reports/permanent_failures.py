@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from operator import attrgetter
 from typing import Final, Literal
@@ -16,7 +16,7 @@ from journal._codec.keys import decode_key, encode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
-from journal._format.records import ACCEPTED, FAILED, VIA_RESOLVE, ActionRow, PrunedRecord, StoredEffectEvent
+from journal._format.records import ACCEPTED, FAILED, UNWANTED, VIA_RESOLVE, ActionRow, PrunedRecord, StoredEffectEvent
 from journal._log.streams import read_stream
 from journal._operator.reports.key_names import names_in
 from journal.errors import CorruptRecordError, Key
@@ -129,9 +129,18 @@ def event_position(reader: _store.Reader, key: Key) -> int:
     return state.record.event_position if state is not None and state.record.consumer else 0
 
 
-def failing_in_a_row(reader: _store.Reader, cursors: list[CursorStatus]) -> list[str]:
-    """Return `Status.refused_in_a_row`. All consumers count together, so one tenant's dead endpoint is left out."""
-    runs = _failure_times(_read_recent(reader))
+def runs_of_failures(reader: _store.Reader, cursors: list[CursorStatus]) -> tuple[list[str], list[str]]:
+    """Return `Status.refused_in_a_row` and `Status.unwanted_in_a_row`.
+
+    All consumers count together, so one tenant's dead endpoint is left out.
+    """
+    rows = _read_recent(reader)
+    failed = _failure_times(rows, lambda failure: failure.gave_up != UNWANTED)
+    unwanted = _failure_times(rows, lambda failure: failure.gave_up == UNWANTED)
+    return _long_runs(failed, cursors), _long_runs(unwanted, cursors)
+
+
+def _long_runs(runs: dict[str, list[int]], cursors: list[CursorStatus]) -> list[str]:
     starts = {name: times[-_RUN_MIN] for name, times in runs.items() if len(times) >= _RUN_MIN}
     names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=start)]
     # "orders" adds nothing to "orders charge".
@@ -153,8 +162,8 @@ def _read_recent(reader: _store.Reader) -> list[_store.Row]:
     return []
 
 
-def _failure_times(rows: list[_store.Row]) -> dict[str, list[int]]:
-    """Return the times of the permanent failures under each name since its last success or resolution."""
+def _failure_times(rows: list[_store.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, list[int]]:
+    """Return the times of some permanent failures under each name since its last success or resolution."""
     runs: dict[str, list[int]] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()
     for entry in (row.record for row in rows):
@@ -164,7 +173,7 @@ def _failure_times(rows: list[_store.Row]) -> dict[str, list[int]]:
             for name in names_in(decode_key(entry.key)):
                 # A dead tenant's old events expire together, although other tenants' later events have succeeded.
                 is_overtaken = entry.consumer and entry.event_position < last_successful_event[name]
-                if ledger.is_permanent(entry) and not is_overtaken:
+                if ledger.is_permanent(entry) and counts(entry) and not is_overtaken:
                     runs[name].append(entry.at)
                 elif entry.phase is ACCEPTED:
                     runs[name].clear()

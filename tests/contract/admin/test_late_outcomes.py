@@ -119,3 +119,25 @@ def test_uncertain_effect_of_a_silent_process_cannot_be_declared_not_performed(
         reconnected = mock.patch.object(j._store, "owner_status", Stub(OwnerStatus(1)))
         with reconnected, pytest.raises(EffectInFlightError, match="is in flight"):
             admin.resolve("charge", LOST, **BY)
+
+
+def test_effect_does_not_give_up_after_a_late_success(j: Journal, admin: Admin, cut_off: CutOff, clock: Clock) -> None:
+    refund = Stub([])
+    with cut_off(run_timeout=60):
+        clock.advance(60 * 10**9)
+        charge(j, Stub(), reconcile=Stub(None))
+        admin.resolve("charge", NotPerformed(), actor="ann", reason="checked")
+
+    charge(j, Stub(), give_up_if=lambda: True, on_permanent_failure=refund)
+
+    assert refund.count == 0
+
+
+def test_effect_that_gave_up_is_not_denied_while_its_attempt_may_be_sent(
+    j: Journal, admin: Admin, cut_off: CutOff
+) -> None:
+    with cut_off():
+        charge(j, Stub(), give_up_if=lambda: True, on_uncertain="continue")
+
+        with pytest.raises(journal.errors.EffectInFlightError):
+            admin.resolve("charge", NotPerformed(), actor="ann", reason="checked")

@@ -195,15 +195,47 @@ def test_refusal_after_an_interrupted_attempt_is_looked_up(shop: Shop) -> None:
     assert [reason_of(shop.recover()) for _ in range(2)] == ["refusal-unconfirmed", "uncertain"]
 
 
-def test_refusal_that_may_come_from_a_gateway_is_retried_instead_of_looked_up(shop: Shop) -> None:
-    not_found = CustomerLeftError("404")
-    add_mark(not_found, INCONCLUSIVE)  # `http.Rejected` does this, but needs an extra.
-    shop.charge = Stub(TimeoutError(), not_found, "ch_1")
-    lookup = Stub("found")
+def rejection() -> CustomerLeftError:
+    """Return an error that may come from a gateway, or may reject the duplicate of a request that has succeeded."""
+    return add_mark(CustomerLeftError("400"), INCONCLUSIVE)  # `http.Rejected` does this, but needs an extra.
 
-    assert reason_of(shop.be_refused(lookup)) == "failed"
 
-    assert (shop.recover(), shop.record.proof, lookup.count) == (shop.position, "ch_1", 0)
+@pytest.mark.parametrize("option", ["permanent", "not_performed", None])
+def test_rejection_after_a_timeout_asks_the_lookup_within_the_idempotency_period(
+    shop: Shop, option: str | None
+) -> None:
+    shop.options = {"idempotent": "forever"} | ({option: CustomerLeftError} if option else {})
+    shop.charge = Stub(TimeoutError(), rejection())
+
+    assert reason_of(shop.be_refused(Stub("ch_1"))) == "failed"
+
+    assert (shop.recover(), shop.record.proof, shop.charge.count, shop.ship.count) == (shop.position, "ch_1", 2, 1)
+
+
+def test_rejection_after_a_timeout_is_permanent_once_the_lookup_has_denied_the_timeout(shop: Shop) -> None:
+    shop.charge = Stub(TimeoutError(), rejection())
+    shop.be_refused(Stub(NotPerformed()))
+
+    assert (reason_of(shop.recover()), shop.charge.count) == ("too-early", 2)
+
+    assert (shop.recover(after=GRACE).failed_permanently, shop.ship.count, shop.doubts) == (1, 0, [])
+
+
+@pytest.mark.parametrize("answer", [None, ConnectionError()])
+def test_rejection_that_the_lookup_cannot_explain_is_repeated(shop: Shop, answer: object) -> None:
+    shop.charge = Stub(TimeoutError(), rejection(), "ch_1")
+    shop.be_refused(Stub(answer))
+
+    assert (shop.recover(), shop.record.proof) == (shop.position, "ch_1")
+
+
+def test_effect_is_not_repeated_if_it_becomes_unwanted_during_that_lookup(shop: Shop) -> None:
+    lookup = Stub(None)
+    shop.charge = Stub(TimeoutError(), rejection())
+    shop.options["give_up_if"] = lambda: lookup.count > 0
+    shop.be_refused(lookup)
+
+    assert (reason_of(shop.recover(after=GRACE)), shop.charge.count) == ("uncertain", 2)
 
 
 def test_call_sleeps_until_the_refusal_is_final_if_max_sleep_allows_it(shop: Shop) -> None:

@@ -35,3 +35,22 @@ def test_consumer_takes_two_commits(tmp_path: Path) -> None:
         appends = 20
         ownership = 3  # The consumer creates, claims and releases its cursor.
         assert j.stats().commits - before <= appends + ownership + 2 * 20
+
+
+def confirm(tx: journal.Transaction, order: str, is_sold_out: bool) -> None:
+    if is_sold_out:
+        raise journal.Refused("sold out")
+    tx.append(order, "confirmed")
+
+
+@pytest.mark.parametrize("is_sold_out", [False, True])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_command_or_its_refusal_takes_one_commit(tmp_path: Path, is_async: bool, is_sold_out: bool) -> None:
+    command = journal.Execute(confirm, "order-1", is_sold_out, name="confirm", on_refused=lambda _: [])
+    with opened(str(tmp_path / "journal"), is_async) as call:
+        call("append", "order-1", "placed", op_id="1")
+        before = call("stats").commits
+
+        call("recover", 0, intents=lambda _: [command])
+
+        assert call("stats").commits - before == 1

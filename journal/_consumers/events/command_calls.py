@@ -1,0 +1,236 @@
+"""Runs the command of an `Execute` in its event's turn.
+
+A command has no intent, because it acts only on the journal. One commit stores either its events and its success, or
+its refusal. Each of the two is guarded by the absence of both, so an event takes exactly one of the two paths, even if
+two workers race. `journal._commands.endings` describes these records.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Literal
+
+import msgspec
+
+from journal import _store, errors
+from journal._codec.keys import check_name, encode_key
+from journal._commands import endings, execution
+from journal._core import requests
+from journal._core.validation import check_function
+from journal._effects.after_restore import changes
+from journal._effects.steps import step_row_keys
+from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, RestoredRow, StepRecord
+from journal._log.hooks import Hooks
+from journal._log.metadata import trace_ids
+from journal._support.redaction import error_text, split_error
+from journal._support.sizes import OP_ID_BYTES_MAX
+from journal.values import Committed
+from recovery import Execute, Intent
+from recovery.settler import with_note
+from recovery.source import EffectEnding, Unsettled
+
+_LOST_REASON: Final = "the reason is no longer stored"
+"""The text of a refusal after an erasure, pruning or a restore."""
+_NEEDS_HANDLER: Final = "To continue this event without the command, pass on_refused= to its Execute."
+
+
+class ConsumerCommand:
+    """The `recovery.source.EffectLike` of an `Execute`. That protocol documents the public methods.
+
+    `consumer`, `fence` and `on_missing_event` are as in `EffectCall`.
+    """
+
+    is_accepted = False
+    handler_name = "on_refused"
+
+    def __init__(
+        self,
+        ctx: requests.Context,
+        hooks: Hooks,
+        item: Execute,
+        event: Committed,
+        *,
+        consumer: str,
+        fence: bytes,
+        on_missing_event: Callable[[int, _store.Reader], None],
+    ) -> None:
+        self._name = check_name(item.name, "the name of an Execute", OP_ID_BYTES_MAX)
+        if item.on_refused is not None:
+            check_function(item.on_refused, "on_refused", ("error",), ctx.is_async, may_yield=True)
+        self._call = execution.new_call(
+            ctx,
+            hooks,
+            ctx.run_blocking,
+            item.command,
+            item.arguments,
+            key=endings.command_key((event.stream, event.epoch, event.op_id), self._name),
+            actor=item.actor,
+            metadata=trace_ids(event.metadata),
+        )
+        _check_arguments(item)
+        self._ctx = ctx
+        self._event = event
+        self._consumer = consumer
+        self._fence = fence
+        self._on_missing_event = on_missing_event
+        self._event_key = _store.identity_key(event.stream, event.epoch, event.op_id)
+
+        key = event.effect_key(COMMAND_KEY_PART, self._name)
+        self.intent = Intent(key, item.command, on_permanent_failure=item.on_refused)
+        self.encoded_key = encode_key(key)
+        self._refusal_key = encode_key(event.effect_key(REFUSAL_KEY_PART, self._name))
+        self._ending_rows = [*step_row_keys(self.encoded_key), *step_row_keys(self._refusal_key)]
+        self._status: EffectEnding | Unsettled | None = None  # as it was last read
+        self._restore_row: _store.Row | None = None  # read together with the status
+
+    def repeats(self, first: object) -> bool:
+        if not isinstance(first, ConsumerCommand) or self._call.request != first._call.request:  # noqa: SLF001 - our own class
+            raise ValueError(
+                f"two different commands of this event have the name {self._name!r}. "
+                "Give each its own name. In a loop, include the item, as in name=f'reserve {seat}'."
+            )
+        return True
+
+    def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
+        keys = [_store.RESTORED_KEY, *self._ending_rows]
+        self._restore_row, *rows = yield from requests.Read(lambda reader: reader.get(keys))
+        self._status = self._status_from(*rows)
+        return self._status
+
+    def settle(self, following: object, check_halted: Callable[[int], None]) -> requests.Steps[EffectEnding]:
+        status = self._status or (yield from self.read_status())
+        while not isinstance(status, EffectEnding):
+            check_halted(self._event.position)
+            try:
+                ending = yield from self._run()
+            except execution.GuardError as error:
+                yield from self._check_event(error.keys)
+                ending = None
+            status = ending or (yield from self.read_status())
+        return status
+
+    def withdraw(self) -> requests.Steps[None]:
+        yield from ()  # Nothing is committed in advance.
+
+    def _status_from(
+        self,
+        success: _store.Row | None,
+        pruned_success: _store.Row | None,
+        refusal: _store.Row | None,
+        pruned_refusal: _store.Row | None,
+    ) -> EffectEnding | Unsettled:
+        step = success or refusal
+        ending = None if step is None else endings.decode(step.record)
+        if step is not None and ending is not None and self._is_other_command(step.record, ending):
+            problem = f"consumer {ending.consumer!r} has run another command named {self._name!r} for this event"
+            return self._failed(ValueError(f"{problem}. Give this consumer's command another name."))
+        if success or pruned_success:
+            return EffectEnding("reused")
+        if not refusal and not pruned_refusal:
+            return Unsettled(is_new=True)
+
+        # The error is built from the record alone, so that the handler gets the same one in every replay.
+        error = errors.Refused(_LOST_REASON if ending is None else ending.refusal)
+        if self.intent.on_permanent_failure is not None:
+            return EffectEnding("handled", error=error)
+        problem = f"{error} (command {self._name!r} no longer has its on_refused, whose work may be unfinished"
+        return self._failed(errors.Refused(f"{problem}. Restore it. If nothing is left to do, let it return [])"))
+
+    def _is_other_command(self, step: StepRecord, ending: endings.CommandEnding) -> bool:
+        """Return whether another consumer has used this name for a different command."""
+        # Without a name, `recover` may do any consumer's work.
+        is_other_consumer = bool(self._consumer) and ending.consumer not in ("", self._consumer)
+        return is_other_consumer and step.request != self._call.request
+
+    def _run(self) -> requests.Steps[EffectEnding | None]:
+        """Store the command's events or its refusal. Return `None` if the caller has to read how it has ended."""
+        logged = None
+        if self._restore_row is not None:
+            if not _store.decode_row(self._restore_row, RestoredRow).confirmed_at:
+                return EffectEnding("unresolved", error=errors.EffectUnresolvedError(self.intent.key, "restored"))
+            logged = yield from requests.Read(self._read_logged_ending)
+        if logged == "refused":  # Its handler may have refunded the order, whatever the command would say now.
+            yield from self._store_refusal(_LOST_REASON)
+            return None
+
+        self._call.guards = self._guards()
+        self._call.ending = self._ending(self.encoded_key)
+        try:
+            yield from self._call.settle()
+        except errors.Refused as refusal:
+            return (yield from self._after_refusal(refusal, has_succeeded_before=logged == "succeeded"))
+        except requests.CallbackError as wrapper:
+            if isinstance(wrapper.error, Exception) and requests.is_outage(self._ctx, wrapper.error):
+                raise wrapper.error from None
+            return self._failed(wrapper.error)
+        except (errors.SequenceConflictError, errors.IdentityConflictError, errors.EffectPrunedError) as error:
+            return self._failed(error)
+        return EffectEnding("ran")
+
+    def _after_refusal(
+        self, refusal: errors.Refused, *, has_succeeded_before: bool
+    ) -> requests.Steps[EffectEnding | None]:
+        if has_succeeded_before:  # The rest of the event may have shipped the order, so the handler must not refund it.
+            problem = f"command {self._name!r} succeeded before the restore, so its on_refused doesn't run"
+            error = errors.Refused(f"{refusal} ({problem}. Resubmit the lost requests that it depends on)")
+            error.__cause__ = refusal
+            return self._failed(error)
+        if self.intent.on_permanent_failure is None:
+            vars(refusal).setdefault("__notes__", []).append(_NEEDS_HANDLER)
+            return self._failed(refusal)
+        _, text = split_error(error_text(refusal, self._ctx.redact))
+        yield from self._store_refusal(text)
+        return None
+
+    def _store_refusal(self, text: str) -> requests.Steps[None]:
+        write = _store.Write(self._guards(), [self._ending(self._refusal_key, text)])
+        result = yield from write
+        if isinstance(result, _store.Conflict):
+            raise execution.GuardError(result.failed(write.guards))
+
+    def _ending(self, encoded_key: bytes, refusal: str | None = None) -> StepRecord:
+        value = endings.CommandEnding(self._call.function.__qualname__, self._consumer, refusal)
+        return StepRecord(encoded_key, self._ctx.now(), msgspec.json.encode(value), self._call.request)
+
+    def _guards(self) -> dict[bytes, int]:
+        """Return what must still hold when the command's ending is committed."""
+        guards = dict.fromkeys(self._ending_rows, 0)
+        # A failover may lose an ending after we have found none. We must then wait for the old logs to tell which.
+        guards[_store.RESTORED_KEY] = 0 if self._restore_row is None else self._restore_row.position
+        if self._event_key:
+            guards[self._event_key] = self._event.position
+        if self._fence:
+            guards[self._fence] = 0
+        return guards
+
+    def _check_event(self, failed_guards: list[bytes]) -> requests.Steps[None]:
+        """Raise if a commit has failed because the event may no longer run. See `intents.check_rejection`."""
+        if self._fence in failed_guards:
+            raise requests.CursorChangedError
+        if self._event_key in failed_guards:
+            yield from requests.Read(partial(self._on_missing_event, self._event.position))
+            self._event_key = b""  # A failover has lost the event, so the rules for a restore apply.
+
+    def _read_logged_ending(self, reader: _store.Reader) -> Literal["refused", "succeeded"] | None:
+        """Return how the old logs show the command to have ended, if a restore has lost that."""
+        if changes.is_logged(reader, self._ending(self._refusal_key)):
+            return "refused"
+        if changes.is_logged(reader, self._ending(self.encoded_key)):
+            return "succeeded"
+        return None
+
+    def _failed(self, error: BaseException) -> EffectEnding:
+        if isinstance(error, Exception):
+            with_note(error, self._event, f"command {self._name!r}")
+        return EffectEnding("failed", error=error, has_record=False)
+
+
+def _check_arguments(item: Execute) -> None:
+    """Raise `TypeError` unless a command accepts its arguments. In its turn, earlier effects would already have run."""
+    try:
+        inspect.signature(item.command, follow_wrapped=False).bind("tx", *item.arguments)
+    except TypeError as error:
+        problem = f"command {item.command.__qualname__} can't take a transaction and the arguments of its Execute"
+        raise TypeError(f"{problem}: {error}") from None

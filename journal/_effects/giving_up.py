@@ -1,0 +1,83 @@
+"""Decides whether an intent's `give_up_if` or `give_up_after` forbids another attempt, and records that.
+
+Giving up is a permanent failure that is decided before an intent is recorded. A check inside `run` would come too late:
+if its process died, the effect would be in doubt although nothing was sent. `lookups.give_up` deals with the attempts
+that may have happened.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from journal._core.requests import Log, Steps
+from journal._effects import intents, ledger
+from journal._effects.calls import EffectCall, Progress
+from journal._effects.ledger import State
+from journal._format.records import CLEARED, OUT_OF_TIME, UNWANTED, VIA_RESOLVE, GiveUpCause, StoredEffectEvent
+from journal._store import Receipt
+from journal._support.sizes import TEXT_CHARS_MAX
+
+
+def find_cause(progress: Progress, state: State | None) -> Steps[GiveUpCause | None]:
+    """Return why an unfinished effect gives up, or `None` if it may be sent. Also note that in `progress`."""
+    progress.give_up_cause = yield from _find_cause(progress.call, state)
+    return progress.give_up_cause
+
+
+def _find_cause(call: EffectCall, state: State | None) -> Steps[GiveUpCause | None]:
+    if call.logged is not None:
+        if call.logged.gave_up:  # The restore may have lost the cause too, such as a cancellation.
+            return call.logged.gave_up
+        # The service has already acted on what this attempt did. A harmless repeat recovers its outcome.
+        was_sent = call.logged.may_have_happened
+        if was_sent and call.lost_since:
+            return None
+    # The condition comes first, so that a handler can always tell a cancellation from a provider that is down.
+    if call.is_unwanted is not None and (yield from call.is_unwanted()):
+        return UNWANTED
+    if state is not None and _is_out_of_time(call, state.record):
+        return OUT_OF_TIME
+    return None
+
+
+def _is_out_of_time(call: EffectCall, last: StoredEffectEvent) -> bool:
+    """Return whether the last attempt began at least `give_up_after` after the first one for the call's event.
+
+    The present time plays no part, so that a paused consumer or a slow lookup can't use up the period.
+    """
+    is_resend = last.via is VIA_RESOLVE or last.phase is CLEARED
+    if not call.options.give_up_after or is_resend or last.reason == ledger.NOT_STARTED:
+        return False
+    first_at = dict(last.first_attempts).get(call.event_position)
+    return first_at is not None and ledger.started_at(last) - first_at >= call.options.give_up_after
+
+
+def record(
+    progress: Progress, state: State | None, cause: GiveUpCause, reason: str, *, may_have_happened: bool = False
+) -> Steps[None]:
+    """Record the permanent failure of an effect that gives up, unless `state` is out of date."""
+    call = progress.call
+    if state is not None:
+        yield from intents.check_no_late_success(call, state)
+    error = describe(cause, state)
+    failure = ledger.give_up(state, intents.new_event(progress, None), cause, reason, error)
+    failure = replace(failure, may_have_happened=may_have_happened)
+    write = intents.guarded(progress, ledger.conclude(state, [failure]))
+    # A failover may have lost the cancellation that the condition saw, or an attempt that was made meanwhile.
+    write.restored_at = progress.restored_at
+    result = yield from write
+    if not isinstance(result, Receipt):
+        yield from intents.check_rejection(call, write, result)
+    elif may_have_happened:
+        advice = "an attempt may have succeeded; check the provider's records, and resolve it if one did"
+        yield Log("warning", "effect_failed_in_doubt", {"key": call.key, "error": error, "advice": advice})
+
+
+def describe(cause: GiveUpCause, state: State | None) -> str:
+    """Return the `error` of the record with which an effect gives up."""
+    if cause == UNWANTED:
+        return f"{UNWANTED}: give_up_if returned True"
+    text = f"{OUT_OF_TIME}: it has failed for longer than give_up_after"
+    if state is None or not state.record.error:
+        return text
+    return f"{text} (last error: {state.record.error})"[:TEXT_CHARS_MAX]

@@ -1,0 +1,63 @@
+"""`Execute`, which describes a command for `Journal.recover` to run between the effects of an event."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVarTuple
+
+Ts = TypeVarTuple("Ts")
+
+
+class Execute:
+    """Describes a command that `Journal.recover` should run for a stored event. Yield or return it like an `Intent`.
+
+    For example, `yield Execute(confirm, event.stream, receipt, name="confirm")` runs `confirm(tx, stream, receipt)` as
+    `Journal.execute` would, once the event's earlier effects have happened. The command's events are stored in the
+    same commit as its key, so it runs once, and a crash can't leave it in doubt. A replay doesn't call it again, and
+    doesn't compare its function or its arguments.
+
+    If the command raises, nothing is stored. Recovery stops with the reason "failed" and without a key, and the event
+    is retried as after a failed effect. That includes `Refused`, unless you pass `on_refused`.
+
+    The command's events inherit the `correlation_id` and `traceparent` of the event, but not its actor or its other
+    metadata. `Settled` counts a command in `ran` or `reused`. An `on_unresolved` function is asked before it runs, and
+    gets an `Intent` that stands for it, with the key `event.effect_key("journal.command", name)`.
+
+    This class is provisional.
+
+    Args:
+        command: A module-level function, as in `Journal.execute`.
+        *arguments: The command's arguments after the transaction, as in `Journal.execute`.
+        name: Tells the command from the others of this event, in all consumers. If you change it, a replay runs the
+            command again. Within an event, an identical repeat runs once, and a different command with the same name
+            raises `ValueError`. If two named consumers use one name for different commands, the second one stops.
+        actor: The user or service that appends the command's events.
+        on_refused: A function that returns what to run *instead of* the rest of the event if the command raises
+            `Refused`, for example a refund. It returns anything that `intents` may. The refusal is stored before the
+            function is called, and is final. Every replay of the event calls the function again, so it must return the
+            same items each time, and recovery stops at a stored refusal that has lost its `on_refused`.
+
+            The function takes a plain `Refused` with the stored text, from which secrets have been removed. It never
+            gets your own subclass, because a replay couldn't recreate that.
+    """
+
+    __slots__ = ("actor", "arguments", "command", "name", "on_refused")
+
+    def __init__(
+        self,
+        command: Callable[[Any, *Ts], None],
+        /,
+        *arguments: *Ts,
+        name: str,
+        actor: str = "",
+        on_refused: Callable[[Any], Any] | None = None,
+    ) -> None:
+        self.command: Callable[..., None] = command
+        self.arguments: tuple[object, ...] = arguments
+        self.name = name
+        self.actor = actor
+        self.on_refused = on_refused
+
+    def __repr__(self) -> str:
+        # The arguments are left out, because they may be personal data.
+        return f"Execute({getattr(self.command, '__qualname__', self.command)}, name={self.name!r})"
