@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 from uuid import UUID
@@ -66,8 +66,6 @@ def execute_schedule(
     # The command makes these checks too, but only after it has complained of arguments that aren't serializable.
     setting.due_time(ctx.now(), at, after)
     setting.encode_event(hooks, stream, op_id, data)
-    if at is not None:
-        at = at.astimezone(UTC)  # A retry may name the same moment in another time zone.
     key = yield from _key_for("schedule", stream, op_id)
     arguments = (stream, data, op_id, name, (at, after))
     call = new_call(ctx, hooks, run, schedule, arguments, key=key, actor=actor, metadata=metadata)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -18,6 +18,7 @@ from journal._log.new_operation import NewOperation
 from journal._store import PAGE_BYTES_MAX, PAGE_RECORDS
 from journal._support.marks import REFUSED_EVENT, TOO_MANY_TAG_VALUES, has_mark
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
+from journal._support.times import to_nanoseconds
 from journal.errors import IdentityConflictError, InvalidOperationError, OperationRefusedError, Refused
 
 _TIMES: Final = range(365 * 86_400 * 10**9, 2**63)
@@ -39,7 +40,7 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
     new_count, batch_bytes, first_number = 0, 0, 1
     for number, fields in enumerate(check_iterable(events, "events"), 1):
         try:
-            event = _encode(hooks, msgspec.convert(fields, _ImportedEvent), ctx.now())
+            event = _encode(hooks, _convert(fields), ctx.now())
         except InvalidOperationError as error:
             _note_row(error, number)
             raise
@@ -52,6 +53,13 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
         batch[event.stream, event.op_id] = event
         batch_bytes += len(event.draft[0]) + len(event.metadata)
     return new_count + (yield from _commit(ctx, hooks, batch, first_number))
+
+
+def _convert(fields: object) -> _ImportedEvent:
+    if isinstance(fields, Mapping) and isinstance(at := fields.get("at"), datetime):
+        # msgspec rejects a subclass, such as pendulum's, so copy the time into a plain `datetime`.
+        fields = {**fields, "at": datetime.combine(at, datetime.timetz(at))}
+    return msgspec.convert(fields, _ImportedEvent)
 
 
 def _encode(hooks: Hooks, row: _ImportedEvent, now: int) -> NewOperation:
@@ -68,7 +76,7 @@ def _encode(hooks: Hooks, row: _ImportedEvent, now: int) -> NewOperation:
 
 
 def _nanoseconds(at: int | datetime) -> int:
-    result = int(at) if isinstance(at, int) else (at - datetime.fromtimestamp(0, UTC)) // timedelta.resolution * 1_000
+    result = int(at) if isinstance(at, int) else to_nanoseconds(at)
     if result not in _TIMES:
         raise ValueError(f"at must be a time between 1971 and 2262, and in nanoseconds if it is a number, not {at}")
     return result

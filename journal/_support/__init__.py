@@ -5,6 +5,7 @@ system                   what those three share
 imports                  late imports that are safe during a fork
 shadowing                detects an application's module that is also called `recovery`
 sizes                    the limits and defaults of the public API
+times                    converts times and durations without using the arithmetic of a subclass
 redaction                formats exceptions without their secrets, and escapes untrusted text
 tracing                  the interface through which a tracing library follows an event
 contexts                 context managers that leave an application's exception unchanged

@@ -22,6 +22,7 @@ from journal._log.hooks import Hooks
 from journal._store import STEPS, Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
+from journal._support.times import to_nanoseconds
 from journal._timers import permission, rows, setting
 from journal._timers.rows import TimersByStream, TimerUpdate
 
@@ -131,7 +132,7 @@ def past_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
     day = _day_in(op_id)
     try:
         if day is None:
-            tick = rows.to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
+            tick = to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
             usual_suffix = rows.to_datetime(tick).isoformat()
         else:
             usual_suffix = day.isoformat()
@@ -182,7 +183,7 @@ def _tick_on(timer: TimerRow, day: date) -> int:
 
 
 def _midnight(timer: TimerRow, day: date) -> int:
-    return rows.to_nanoseconds(datetime.combine(day, time(), ZoneInfo(timer.timezone)))
+    return to_nanoseconds(datetime.combine(day, time(), ZoneInfo(timer.timezone)))
 
 
 def _time_of_day(timer: TimerRow) -> timedelta | None:
@@ -195,7 +196,7 @@ def _time_of_day(timer: TimerRow) -> timedelta | None:
 
 def _ticks_after(timer: TimerRow, after: int) -> Iterator[int]:
     for local in import_late("cronsim").CronSim(timer.cron, _local_time(timer, after)):
-        tick = rows.to_nanoseconds(local)
+        tick = to_nanoseconds(local)
         # When the clocks go back, a fixed time of day means the first pass of the repeated hour, which may be over.
         if tick > after:
             yield tick

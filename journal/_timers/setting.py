@@ -17,6 +17,7 @@ from journal._log.hooks import Hooks
 from journal._log.schemas import Schema
 from journal._log.streams import read_epoch, read_epochs
 from journal._store import Reader
+from journal._support.times import to_nanoseconds
 from journal._timers import rows
 from journal._timers.rows import TimersByStream
 from journal.errors import IdentityConflictError
@@ -151,13 +152,13 @@ def due_time(now: int, at: object, after: object) -> int:
     if at is None:
         if not isinstance(after, timedelta):
             raise TypeError(f"after must be a timedelta, such as timedelta(minutes=15), not {after!r:.80}")
-        due = now + rows.to_nanoseconds(after)
+        due = now + to_nanoseconds(after)
     else:
         if not isinstance(at, datetime):
             raise TypeError(f"at must be a datetime with a time zone, not {at!r:.80}")
         if at.utcoffset() is None:
             raise ValueError(f"at must have a time zone, but {at!r} has none. Add one, such as tzinfo=UTC.")
-        due = rows.to_nanoseconds(at)
+        due = to_nanoseconds(at)
     if not 0 <= due < 2**63:
         option = f"after={after!r}" if at is None else f"at={at!r}"
         raise ValueError(f"a timer must be due between the years 1970 and 2262, which {option} is not")

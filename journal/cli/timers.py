@@ -8,7 +8,7 @@ import typer
 
 from journal._codec.text import format_second
 from journal._operator.reports import timers as timer_reports
-from journal._timers.rows import to_nanoseconds
+from journal._support.times import to_nanoseconds
 from journal.admin import TimerStatus
 from journal.cli import change_options, common
 from journal.cli.sections import Facts, print_facts, print_paragraph

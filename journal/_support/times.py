@@ -1,0 +1,32 @@
+"""Converts an application's times and durations, which may be instances of subclasses.
+
+A subclass can redefine the arithmetic. For example, subtracting from a `DateTime` of pendulum gives an `Interval`,
+which can't be divided by a plain `timedelta`. Nothing here uses a subclass's operators.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def since_epoch(moment: datetime) -> timedelta:
+    """Return the time from the Unix epoch to an aware `datetime`, as a plain `timedelta`."""
+    return datetime.__sub__(moment, UNIX_EPOCH)
+
+
+def plain_duration(duration: timedelta) -> timedelta:
+    """Return a duration as a plain `timedelta`."""
+    if type(duration) is timedelta:
+        return duration
+    # Read it as every option does. The fields of the base class can differ:
+    # those of pendulum's `AbsoluteDuration` may be negative, although its length never is.
+    return timedelta(seconds=duration.total_seconds())
+
+
+def to_nanoseconds(value: datetime | timedelta) -> int:
+    """Convert a duration to nanoseconds, or an aware `datetime` to nanoseconds since the Unix epoch."""
+    duration = since_epoch(value) if isinstance(value, datetime) else plain_duration(value)
+    return duration // timedelta(microseconds=1) * 1_000
