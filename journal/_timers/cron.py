@@ -1,14 +1,14 @@
 """Recurring timers. A cron timer is stored with its next *tick*, and firing replaces that tick with the following one.
 
 The ID of a tick's event comes from the timer's name and the tick. A tick therefore can't be appended twice, even if the
-clock goes back, and its effects keep their keys after a restore. Daylight saving follows the rules of Debian's cron, as
-cronsim implements them.
+clock goes back, and its effects keep their keys after a restore. cronsim finds the local times that an expression
+matches. Daylight saving follows the rules of Debian's cron.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
+from itertools import islice
 from typing import Any, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -22,12 +22,15 @@ from journal._log.hooks import Hooks
 from journal._store import STEPS, Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
-from journal._support.times import to_nanoseconds
+from journal._support.times import UNIX_EPOCH, to_nanoseconds
 from journal._timers import permission, rows, setting
 from journal._timers.rows import TimersByStream, TimerUpdate
 
 _TEXT_BYTES_MAX: Final = 1_024
 """An expression that lists every minute, hour and day is shorter than this."""
+_MATCHES_MAX: Final = 3_000
+"""The matches to search for one tick. A change of the clocks skips or repeats a day at most, which has 1,440."""
+_FIELDS_ADVICE: Final = "Give the minute, hour, day of the month, month and day of the week, as in '30 2 * * *'."
 _FIRST_RECORD_KEY: Final = encode_key("journal.cron")
 
 
@@ -42,7 +45,7 @@ def declare(
         stream=stream,
         name=name,
         payload=setting.encode_event(hooks, stream, name, data),
-        cron=_check_expression(expression, now),
+        cron=_check_expression(expression),
         timezone=_check_timezone(timezone),
     )
     declared = tick_after(timer, now, now)
@@ -105,7 +108,7 @@ def is_ahead(timer: TimerRow, now: int) -> bool:
 
 def tick_after(timer: TimerRow, after: int, now: int) -> TimerRow:
     """Return a cron timer that is set for its first tick after a time."""
-    tick = next(_ticks_after(timer, after))
+    tick = _next_tick(timer, after)
     return rows.set_for(_at_tick(timer, tick), tick, now)
 
 
@@ -116,9 +119,9 @@ def latest_tick(timer: TimerRow, now: int) -> TimerRow:
     """
     latest = timer.at
     limit = now  # There is no tick between this time and now.
-    while next(_ticks_after(timer, latest)) <= limit:
+    while _next_tick(timer, latest) <= limit:
         middle = (latest + limit) // 2
-        tick = next(_ticks_after(timer, middle))
+        tick = _next_tick(timer, middle)
         if tick <= limit:
             latest = tick
         else:
@@ -176,10 +179,9 @@ def _day_in(op_id: str) -> date | None:
 
 def _tick_on(timer: TimerRow, day: date) -> int:
     """Return the first tick that belongs to a local date, or to a later one."""
-    ticks = _ticks_after(timer, _midnight(timer, day) - SECOND_NS)
-    tick = next(ticks)
+    tick = _next_tick(timer, _midnight(timer, day) - SECOND_NS)
     belongs_to_day_before = _day_in(_tick_id(timer, tick)) == day - timedelta(days=1)
-    return next(ticks) if belongs_to_day_before else tick
+    return _next_tick(timer, tick) if belongs_to_day_before else tick
 
 
 def _midnight(timer: TimerRow, day: date) -> int:
@@ -194,31 +196,61 @@ def _time_of_day(timer: TimerRow) -> timedelta | None:
     return None
 
 
-def _ticks_after(timer: TimerRow, after: int) -> Iterator[int]:
-    for local in import_late("cronsim").CronSim(timer.cron, _local_time(timer, after)):
-        tick = to_nanoseconds(local)
-        # When the clocks go back, a fixed time of day means the first pass of the repeated hour, which may be over.
-        if tick > after:
-            yield tick
+def _next_tick(timer: TimerRow, after: int) -> int:
+    """Return a timer's first tick after a time. Raise `ValueError` if there is none."""
+    local = _local_time(timer, after)
+    # During the first pass of a repeated hour, its earlier times of day are still to come again.
+    repeated = to_nanoseconds(local.replace(fold=1)) - to_nanoseconds(local)
+    start = local.replace(tzinfo=None) - timedelta(seconds=repeated / SECOND_NS)
+    # Never give cronsim a time zone. Where the clocks go back in the middle of an hour, as in
+    # Pacific/Chatham, it then goes round in circles, sometimes without returning at all.
+    matches = import_late("cronsim").CronSim(timer.cron, start)
+    upcoming = []
+    for match in islice(matches, _MATCHES_MAX):
+        ticks = _ticks_at(timer, match)
+        upcoming += [tick for tick in ticks if tick > after]
+        if ticks and ticks[0] > after:  # No later match can have an earlier tick.
+            return min(upcoming)
+    raise ValueError(
+        f"the cron expression {timer.cron!r} doesn't match any date and time in {timer.timezone!r}. {_FIELDS_ADVICE}"
+    )
+
+
+def _ticks_at(timer: TimerRow, match: datetime) -> list[int]:
+    """Return the ticks for a local time that the expression matches, which the clocks may skip or repeat."""
+    minute, hour, *_ = timer.cron.split()
+    has_fixed_times = not minute.startswith("*") and not hour.startswith("*")
+    local = match.replace(tzinfo=ZoneInfo(timer.timezone))
+    if has_fixed_times:
+        while _is_skipped(local):
+            local += timedelta(minutes=1)
+        return [to_nanoseconds(local)]
+    if _is_skipped(local):
+        return []
+    return sorted({to_nanoseconds(local), to_nanoseconds(local.replace(fold=1))})
+
+
+def _is_skipped(local: datetime) -> bool:
+    # Only for a time that doesn't exist does the second fold give the earlier instant. See PEP 495.
+    return to_nanoseconds(local.replace(fold=1)) < to_nanoseconds(local)
 
 
 def _local_time(timer: TimerRow, at: int) -> datetime:
     return rows.to_datetime(at).astimezone(ZoneInfo(timer.timezone))
 
 
-def _check_expression(expression: object, now: int) -> str:
+def _check_expression(expression: object) -> str:
     """Return a valid cron expression, with single spaces between its fields."""
     fields = check_name(expression, "expression", _TEXT_BYTES_MAX).split()
-    advice = "Give the minute, hour, day of the month, month and day of the week, as in '30 2 * * *'."
     if len(fields) != 5:
-        raise ValueError(f"the cron expression {expression!r} must have five fields, not {len(fields)}. {advice}")
+        raise ValueError(
+            f"the cron expression {expression!r} must have five fields, not {len(fields)}. {_FIELDS_ADVICE}"
+        )
     cronsim = import_late("cronsim")
     try:
-        first_tick = next(cronsim.CronSim(expression, rows.to_datetime(now)), None)
+        cronsim.CronSim(expression, UNIX_EPOCH)  # This only parses it.
     except (cronsim.CronSimError, ValueError) as error:
-        raise ValueError(f"the cron expression {expression!r} is invalid ({error}). {advice}") from None
-    if first_tick is None:
-        raise ValueError(f"the cron expression {expression!r} doesn't match any date. {advice}")
+        raise ValueError(f"the cron expression {expression!r} is invalid ({error}). {_FIELDS_ADVICE}") from None
     return " ".join(fields)
 
 

@@ -31,8 +31,24 @@ def move(clock: ManualClock, to: datetime) -> None:
         ("30 2 * * *", "Europe/Berlin", "2026-10-25T01:10Z", ["26 01:30", "27 01:30", "28 01:30"]),
         ("30 * * * *", "Europe/Berlin", "2026-10-25T00:00Z", ["25 00:30", "25 01:30", "25 02:30"]),
         ("30 23 * * *", "America/Nuuk", "2026-03-28T00:00Z", ["28 01:30", "29 01:00", "30 00:30"]),
+        ("30 * * * *", "Europe/Berlin", "2026-03-29T00:00Z", ["29 00:30", "29 01:30", "29 02:30"]),
+        ("*/30 2 * * *", "Europe/Berlin", "2026-03-28T01:10Z", ["28 01:30", "30 00:00", "30 00:30"]),
+        ("*/15 3 * * *", "Pacific/Chatham", "2026-04-04T13:41Z", ["04 13:45", "04 14:15", "04 14:30"]),
+        ("50 */3 * * *", "Pacific/Chatham", "2026-04-04T11:00Z", ["04 11:05", "04 15:05", "04 18:05"]),
+        ("*/20 2 * * *", "Australia/Lord_Howe", "2026-04-04T14:00Z", ["04 15:30", "04 15:50", "04 16:10"]),
     ],
-    ids=["skipped hour", "repeated hour", "declared in the repeated hour", "hourly", "skipped hour before midnight"],
+    ids=[
+        "skipped hour",
+        "repeated hour",
+        "declared in the repeated hour",
+        "hourly",
+        "skipped hour before midnight",
+        "hourly over the skipped hour",
+        "wildcard in the skipped hour",
+        "clocks go back at 3:45",
+        "clocks go back just before the tick",
+        "clocks go back half an hour",
+    ],
 )
 def test_ticks_follow_daylight_saving(
     j: Journal, clock: ManualClock, expression: str, timezone: str, start: str, expected: list[str]
@@ -44,6 +60,20 @@ def test_ticks_follow_daylight_saving(
         assert f"{timer.at:%d %H:%M}" == day_and_time
         move(clock, timer.at)
         assert j.fire_timers() == 1
+
+
+def test_missed_ticks_merge_across_a_change_in_the_middle_of_an_hour(j: Journal, clock: ManualClock) -> None:
+    move(clock, datetime.fromisoformat("2026-04-04T13:00Z"))
+    declare(j, "*/15 3 * * *", "Pacific/Chatham")
+    clock.advance(DAY / 2)
+    assert fired_ticks(j) == ["2026-04-04T15:00:00+00:00"]
+
+
+def test_day_of_the_month_or_weekday_is_enough_unless_one_starts_with_a_star(j: Journal) -> None:
+    j.cron("reports", "report", "0 0 6 * MON", "UTC", name="either")
+    j.cron("reports", "report", "0 0 */2 * TUE", "UTC", name="both")
+    j.cron("reports", "report", "0 0 * * MON#1", "UTC", name="first Monday")
+    assert {timer.name: timer.at.day for timer in j.timers()} == {"either": 5, "both": 13, "first Monday": 5}
 
 
 def test_only_the_latest_missed_tick_fires_after_a_restart(j: Journal, clock: ManualClock) -> None:
@@ -133,6 +163,7 @@ def test_cron_continues_until_it_is_cancelled(j: Journal, clock: ManualClock) ->
         ("61 * * * *", "UTC", ValueError, "Bad minute"),
         ("0 0 30 2 *", "UTC", ValueError, "is invalid"),
         ("0 0 */20 * 1L", "UTC", ValueError, "doesn't match any date"),
+        ("* 2 * 3 0L", "Europe/Berlin", ValueError, "doesn't match any date and time in 'Europe/Berlin'"),
         ("@daily", "UTC", ValueError, "five fields"),
         ("* * * * * *", "UTC", ValueError, "five fields"),
         (None, "UTC", TypeError, "expression must be a str"),
