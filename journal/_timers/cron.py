@@ -80,7 +80,7 @@ def _redeclare(old: TimerRow, declared: TimerRow, now: int, restore: RestoredRow
         return declared
     updated = replace(old, payload=declared.payload, cron=declared.cron, timezone=declared.timezone)
     has_same_schedule = (old.cron, old.timezone) == (declared.cron, declared.timezone)
-    if has_same_schedule:
+    if has_same_schedule and not _has_outdated_tick(old, now):
         return updated
     day = _day_in(old.op_id)
     if day is not None and _differ_only_in_time_of_day(old, declared):
@@ -93,6 +93,12 @@ def _redeclare(old: TimerRow, declared: TimerRow, now: int, restore: RestoredRow
     may_have_run = restore is not None and old.at <= restore.at
     keeps_run = old.at <= now and not may_have_run
     return updated if keeps_run else declared
+
+
+def _has_outdated_tick(timer: TimerRow, now: int) -> bool:
+    """Return whether new rules for a timer's time zone have moved its next tick, which is stored in UTC."""
+    # A due tick may have been kept from an earlier expression, so it need not match this one.
+    return timer.at > now and _next_tick(timer, timer.at - SECOND_NS) != timer.at
 
 
 def _differ_only_in_time_of_day(old: TimerRow, new: TimerRow) -> bool:

@@ -1,6 +1,10 @@
 """Recurring timers."""
 
+import struct
+import zoneinfo
+from collections.abc import Callable, Iterator
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -132,6 +136,55 @@ def test_other_change_keeps_only_a_run_that_is_due(j: Journal, clock: ManualCloc
     declare(j, "0 0 15 * *")
     assert fired_ticks(j) == expected
     assert j.timers()[0].at == START + 14 * DAY
+
+
+@pytest.fixture
+def set_rules(tmp_path: Path) -> Iterator[Callable[[str], None]]:
+    """Return a function that installs a time zone database, in which "Mexico" follows a POSIX rule."""
+
+    def install(rule: str) -> None:
+        # See RFC 8536: a header without any transitions, one type of local time, and both again before the rule.
+        block = b"TZif2" + bytes(15) + struct.pack(">6l", 0, 0, 0, 0, 1, 4) + struct.pack(">lbb", -21_600, 0, 0)
+        (tmp_path / "Mexico").write_bytes(2 * (block + b"CST\0") + f"\n{rule}\n".encode())
+        zoneinfo.ZoneInfo.clear_cache(only_keys=["Mexico"])
+
+    search_path = zoneinfo.TZPATH
+    zoneinfo.reset_tzpath([tmp_path])
+    yield install
+    zoneinfo.reset_tzpath(search_path)
+
+
+@pytest.mark.parametrize("expression, hours", [("0 9,17 * * *", [15, 23]), ("0 9 * * *", [15])])
+def test_pending_tick_moves_when_its_time_zone_ends_summer_time(
+    j: Journal, clock: ManualClock, set_rules: Callable[[str], None], expression: str, hours: list[int]
+) -> None:
+    move(clock, datetime.fromisoformat("2026-07-01T00:00Z"))
+    set_rules("CST6CDT,M4.1.0,M10.5.0")
+    declare(j, expression, "Mexico")
+    assert j.timers()[0].at.hour == 14
+
+    set_rules("CST6")
+    declare(j, expression, "Mexico")
+    fired_at = []
+    for hour in range(1, 25):
+        clock.advance(HOUR)
+        fired_at += [hour] * j.fire_timers()
+    assert fired_at == hours
+
+
+def test_due_run_of_an_earlier_expression_survives_a_second_declaration(j: Journal, clock: ManualClock) -> None:
+    declare(j, "30 2 * * *")
+    clock.advance(3 * HOUR)
+    declare(j, "0 20 * * 1-5")
+    declare(j, "0 20 * * 1-5")
+    assert fired_ticks(j) == ["2026-01-01"]
+
+
+def test_skipped_tick_stays_skipped_after_a_restart(j: Journal) -> None:
+    declare(j, "0 9,17 * * *", "Europe/Berlin")
+    admin_of(j).cancel_timer("reports", j.timers()[0].op_id, **BY_ANN)
+    declare(j, "0 9,17 * * *", "Europe/Berlin")
+    assert j.timers()[0].at == START + 16 * HOUR
 
 
 @pytest.mark.parametrize("restarts", [False, True])
