@@ -8,9 +8,9 @@ These are the modules, from the highest layer to the lowest:
 
     polling     finds the timers that are due, for `recover`, for consumers and for `fire_timers`
     firing      appends their events, and records their failures
+    releasing   ends the holds that protect timers from a wrong clock
     cron        computes ticks, and declares recurring timers
     setting     collects the timers that a command sets and cancels
-    releasing   ends the holds that protect timers from a wrong clock
     reports     lists timers, and summarizes them for `journal status`
     checking    finds the timers that damage keeps from firing
     permission  decides whether a handle may fire a timer

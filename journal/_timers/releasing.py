@@ -1,4 +1,4 @@
-"""Lets held timers fire, once an operator has checked the clock."""
+"""Lets held timers fire, once an operator has checked the clock or the clock has gone back."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ from journal._core.requests import Context, Read, Steps
 from journal._format.records import TimerRow
 from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
 from journal._store import Reader, SpaceClass, Write
-from journal._timers import checking, permission, rows
+from journal._timers import checking, cron, permission, rows
 
 
 def release(ctx: Context) -> Steps[int]:
     """Release the timers that are held now, and return their number. See `Admin.release_timers`."""
     yield Write(space_class=SpaceClass.CLEANUP)  # A read-only handle raises even if nothing is held.
     yield from _repair_queues()
+    yield from _requeue_held()
     now = ctx.now()
     # List every timer before releasing any. The service fires a released timer at once, and may then set its
     # successor. If we released that one too, a clock that is years ahead would charge for all those years.
@@ -28,12 +29,21 @@ def release(ctx: Context) -> Steps[int]:
     def release_if_listed(timer: TimerRow) -> TimerRow:
         is_listed = timer.op_id in held[timer.stream]
         if is_listed and timer.is_untried:
-            return replace(timer, state="pending", since=now)
+            return replace(correct_for_clock(timer, now), state="pending", since=now)
         return timer
 
     for streams in _batches(held):
         yield from rows.update_each(streams, release_if_listed, now)
     return sum(len(op_ids) for op_ids in held.values())
+
+
+def correct_for_clock(timer: TimerRow, now: int) -> TimerRow:
+    """Undo a timer's hold or cron tick, if that was based on a clock which has since gone back."""
+    if rows.assumed_time(timer) <= now:
+        return timer
+    if timer.cron and cron.is_ahead(timer, now):
+        return cron.tick_after(timer, now, now)
+    return replace(timer, since=now, state="pending" if timer.state == "held" else timer.state)
 
 
 def _find_held(now: int, reader: Reader) -> dict[str, list[str]]:
@@ -45,7 +55,9 @@ def _find_held(now: int, reader: Reader) -> dict[str, list[str]]:
     for streams in _batches(row.value.decode() for row in queued if not rows.is_damaged(row)):
         for timer in chain.from_iterable(rows.read(reader, streams).values()):
             is_held_with_all = are_all_held and timer.is_untried and timer.at <= now
-            if is_held_with_all or rows.is_held(timer, now):
+            # A stored hold raises the alarm even if the clock has been corrected since, and the timer isn't late.
+            has_own_hold = timer.state == "held" or rows.is_held(timer, now)
+            if is_held_with_all or has_own_hold:
                 held.setdefault(timer.stream, []).append(timer.op_id)
     return held
 
@@ -68,6 +80,17 @@ def _repair_queues() -> Steps[None]:
     # them first and then crashed, the timers that weren't back in a queue would silently never fire.
     leftovers = yield from Read(_find_damaged, is_long=True)
     yield rows.requeue([], leftovers)
+
+
+def _requeue_held() -> Steps[None]:
+    """Take streams out of the queue of held timers if they don't belong there, such as after their row was corrupt.
+
+    A poll does that for the other queues, but never visits this one.
+    """
+    start = HELD_TIMERS
+    while page := (yield from Read(partial(rows.read_queue, start=start, end=_store.prefix_end(HELD_TIMERS)))):
+        yield rows.requeue(page.values(), page)
+        start = max(page) + b"\x00"
 
 
 def _find_damaged(reader: Reader) -> list[bytes]:

@@ -67,7 +67,10 @@ def find_problems(status: Status) -> Iterator[TimerProblem]:
         yield _late_problem(status, summary.earliest)
     if summary.held:
         title = f"Held timers ({format_count(summary.held, 'stream')})"
-        advice = f"These timers are over a week late, and block the commands of their streams. {_clock_advice(status)}"
+        advice = (
+            "These timers were held because they looked over a week late. As long as they do, they block the "
+            f"commands of their streams. {_clock_advice(status)}"
+        )
         yield TimerProblem("held", title, advice, _in_state(summary, "held"), "release")
     for state, (title, advice) in _FAILURES.items():
         if timers := _in_state(summary, state):

@@ -7,6 +7,7 @@ import pytest
 from journal import Journal, Refused, Transaction
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
 from journal._store import scan_all
+from journal._timers.rows import STREAMS_PER_COMMIT
 from journal.errors import CorruptRecordError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, Opener, admin_of, events, note, place, states
@@ -151,6 +152,16 @@ def test_undecodable_row_fails_only_its_stream_until_it_is_cancelled(j: Journal)
     rows.commit(j, rows=[(TIMER_LISTS + b"bob", b"\xc1")])
     assert len(list(j.verify())) == 1
     check_that_only_bob_is_affected(j)
+
+
+@pytest.mark.slow
+def test_release_ends_the_holds_of_timers_that_were_cancelled_as_unreadable(j: Journal) -> None:
+    for number in range(2 * STREAMS_PER_COMMIT + 1):
+        j.schedule(f"user-{number}", "imported", op_id="1", at=START - 8 * DAY)
+        rows.commit(j, rows=[(TIMER_LISTS + f"user-{number}".encode(), b"\xc1")])
+        j.cancel_timers(f"user-{number}", op_id="2")
+    admin_of(j).release_timers(**BY_ANN)
+    assert not admin_of(j).status().needs_operator
 
 
 def flip_value(path: Path, prefix: bytes) -> None:

@@ -70,6 +70,31 @@ def test_two_releases_with_the_clock_ten_years_ahead_give_two_charges(j: Journal
     assert j.fire_timers() == 1
 
 
+def test_release_ends_a_hold_from_a_clock_that_has_been_corrected(j: Journal, clock: ManualClock) -> None:
+    clock.advance(30 * DAY)
+    j.schedule("ann", "remind", op_id="1", at=START + DAY)
+    clock.advance(-30 * DAY)
+    assert admin_of(j).status().needs_operator
+
+    assert admin_of(j).release_timers(**BY_ANN) == 1
+    assert not admin_of(j).status().needs_operator
+    assert j.fire_timers() == 0
+    clock.advance(DAY)
+    assert j.fire_timers() == 1
+
+
+def test_release_of_a_cron_timer_from_a_corrected_clock_loses_no_ticks(j: Journal, clock: ManualClock) -> None:
+    clock.advance(10 * DAY)
+    j.schedule("shop", "first", op_id="1", after=HOUR)
+    j.cron("shop", "report", "30 2 * * *", "UTC", name="report")
+    clock.advance(20 * DAY)
+    j.cancel_timers("shop", "1", op_id="2")
+    clock.advance(-30 * DAY)
+
+    assert admin_of(j).release_timers(**BY_ANN) == 1
+    assert [(timer.op_id, timer.state) for timer in j.timers()] == [("report#timer@2026-01-01", "pending")]
+
+
 def test_release_spares_a_successor_that_is_set_while_it_runs(j: Journal, races: Races) -> None:
     def release_fire_and_renew() -> None:
         admin_of(j).release_timers(**BY_ANN)
