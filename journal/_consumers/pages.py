@@ -32,10 +32,13 @@ class Pager:
 
     Attributes:
         has_more: Whether the last read ended before the end of the log.
+        last_compacted: The position of the last event that this read left out because of `past_compacted`, or 0.
     """
 
-    def __init__(self, monotonic: Callable[[], float]) -> None:
+    def __init__(self, monotonic: Callable[[], float], past_compacted: tuple[str, ...] = ()) -> None:
         self.has_more = False
+        self.last_compacted = 0
+        self._past_compacted = past_compacted
         self._pace = Pace(monotonic)
         self._current = range(0)  # the cursors from which the page that is being applied has unread events
         self._failed = range(0)  # the same for the last page that failed
@@ -50,10 +53,11 @@ class Pager:
         """
         size = self._size()
         # The extra event shows whether a commit goes on.
-        scan = Scan(reader, stream, after, size=size + 1)
+        scan = Scan(reader, stream, after, size=size + 1, past_compacted=self._past_compacted)
         scan.check_start(maxsize)
         events = _read_commits(reader, scan, schema, stream, after)
         self.has_more = not scan.is_done
+        self.last_compacted = scan.last_compacted
         self._pace.start()
         return events[: _page_end(events, 0, 1 if after in self._failed else size)] if events else []
 

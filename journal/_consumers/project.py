@@ -36,10 +36,18 @@ class Projection(Consumer):
     _idle_seconds = 5.0
 
     def __init__(
-        self, ctx: Context, hooks: Hooks, control: Control, name: str, stream: str | None, retry: Retry
+        self,
+        ctx: Context,
+        hooks: Hooks,
+        control: Control,
+        name: str,
+        stream: str | None,
+        retry: Retry,
+        *,
+        past_compacted: tuple[str, ...] = (),
     ) -> None:
         super().__init__(ctx, hooks, control, name, stream, retry)
-        self._pager = Pager(ctx.monotonic)
+        self._pager = Pager(ctx.monotonic, past_compacted)
 
     @abstractmethod
     def _read_checkpoint(self) -> Steps[int]:
@@ -90,6 +98,10 @@ class Projection(Consumer):
             cursor.position = before
             raise
         cursor.position = max(cursor.position, before)
+        if not events:
+            # Only this process knows which compacted events the read model can do without. Until the cursor
+            # has passed them, `wait_for_cursor`, pruning and our own idle wait would count them as unread.
+            cursor.position = max(cursor.position, self._pager.last_compacted)
         # The read model has lost events, for example in a rebuild. Save the lower cursor before applying them again, or
         # a compaction in another process could delete the ones that we haven't reached yet.
         if events and events[0].position <= cursor.position:

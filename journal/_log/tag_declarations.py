@@ -12,7 +12,7 @@ import msgspec
 from journal._codec.keys import check_name
 from journal._codec.names import CLASS_FIELD, StoredNames
 from journal._codec.payloads import decode_json
-from journal._core.validation import check_function, check_iterable
+from journal._core.validation import check_function, check_iterable, check_stream_prefixes
 from journal._format.records import RequiredTags
 from journal._format.tables import tag_mark_key
 from journal._log.schemas import Schema, TypeFilter
@@ -95,10 +95,7 @@ class Tag(msgspec.Struct, Generic[Event], frozen=True):
     def __post_init__(self) -> None:
         check_name(self.name, "Tag: name", STREAM_BYTES_MAX)
         check_function(self.values, "Tag: values", ("event",))
-        prefixes = tuple(
-            check_name(prefix, "Tag: each prefix in past_compacted", STREAM_BYTES_MAX, empty=True)
-            for prefix in check_iterable(self.past_compacted, "Tag: past_compacted")
-        )
+        prefixes = check_stream_prefixes(self.past_compacted, "Tag: past_compacted")
         msgspec.structs.force_setattr(self, "past_compacted", prefixes)
 
     def __call__(self, value: str | UUID) -> Tagged[Event]:

@@ -56,10 +56,12 @@ def check_beginning(reader: _store.Reader, name: str, stream: str | None) -> Non
         raise
 
 
-def handled_through(reader: _store.Reader, stream: str | None, cursor: int, head: int) -> int:
+def handled_through(
+    reader: _store.Reader, stream: str | None, cursor: int, head: int, past_compacted: tuple[str, ...] = ()
+) -> int:
     """Return the position before a cursor's first unread event, or `head` if it has none."""
     with contextlib.suppress(CompactedCursorError):
-        first = reading.Scan(reader, stream, cursor).first()
+        first = reading.Scan(reader, stream, cursor, past_compacted=past_compacted).first()
         return first.position - 1 if first else head
     return cursor
 

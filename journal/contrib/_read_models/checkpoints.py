@@ -66,7 +66,7 @@ class Checkpoints:
         if stored is None or is_outdated:
             yield from self.upgrade(stored, check_not_stopping)
         elif cursor is None:
-            yield from Read(partial(self._check_not_compacted, stored.position))
+            yield from Read(partial(self.check_not_compacted, stored.position), is_long=True)
             yield from self._rewind(0)
         else:
             yield from self.rewind_if_ahead(cursor.cursor, stored)
@@ -90,12 +90,35 @@ class Checkpoints:
                 "Remove the cause, and then call rebuild()."
             )
 
+    def check_not_compacted(self, after: int, reader: _store.Reader) -> None:
+        """Raise `CompactedCursorError` if the read model needs a deleted event after a position."""
+        model = self.model
+        try:
+            streams.check_not_compacted(reader, model.stream, after)
+        except CompactedCursorError as error:
+            stream = model.stream or streams.find_compacted(reader, after, ignored=model.past_compacted)
+            if stream is None or stream.startswith(model.past_compacted):
+                return
+            error.problem = (
+                f"read model {model.name!r} needs deleted events of stream {streams.shown_name(stream)!r}, and its "
+                "tables are unchanged. If it can do without those events, add a prefix of the stream to its "
+                "past_compacted=. To change existing tables, keep their version and migrate them with SQL. "
+                "If their checkpoint in journal_projections was lost, restore it and the tables from one backup."
+            )
+            raise
+
     def rewind_if_ahead(self, cursor: int, stored: Checkpoint) -> Steps[bool]:
         """Move the cursor back if the database has lost events, as in a restore. Return whether it has."""
         if cursor <= stored.position:
             return False
         # An idle cursor also passes records that are not events of this read model.
-        handled_through = partial(lag.handled_through, stream=self.model.stream, cursor=stored.position, head=cursor)
+        handled_through = partial(
+            lag.handled_through,
+            stream=self.model.stream,
+            cursor=stored.position,
+            head=cursor,
+            past_compacted=self.model.past_compacted,
+        )
         if (yield from Read(handled_through, is_long=True)) >= cursor:
             return False
         yield from self._rewind(stored.position)
@@ -132,8 +155,8 @@ class Checkpoints:
 
     def _check_events(self, check_not_stopping: Callable[[], None]) -> Steps[None]:
         """Raise unless this code can read all the events that would fill the tables again."""
-        yield from Read(partial(self._check_not_compacted, 0))
-        pager = Pager(self._ctx.monotonic)
+        yield from Read(partial(self.check_not_compacted, 0), is_long=True)
+        pager = Pager(self._ctx.monotonic, self.model.past_compacted)
         head = yield from Read(reading.head)
         after = 0
         while after < head:
@@ -159,7 +182,7 @@ class Checkpoints:
             old = cursors.read_row(reader, self.model.name)
             self._check_name(old)
             if needs_events:
-                self._check_not_compacted(position, reader)
+                self.check_not_compacted(position, reader)
             now = self._ctx.now()
             row = CursorRow(
                 position if old is None else min(position, old.cursor),
@@ -202,18 +225,6 @@ class Checkpoints:
                 f"read model {self.model.name!r} was built from another journal. Connect it to another database. "
                 "If you want to replace its rows, call rebuild()."
             )
-
-    def _check_not_compacted(self, after: int, reader: _store.Reader) -> None:
-        try:
-            streams.check_not_compacted(reader, self.model.stream, after)
-        except CompactedCursorError as error:
-            stream = self.model.stream or streams.find_compacted(reader, after, ignored=()) or ""
-            error.problem = (
-                f"read model {self.model.name!r} needs deleted events of stream {streams.shown_name(stream)!r}, and "
-                "its tables are unchanged. To change existing tables, keep their version and migrate them with SQL. "
-                "If their checkpoint in journal_projections was lost, restore it and the tables from one backup."
-            )
-            raise
 
 
 def _is_lost(stored: Checkpoint, reader: _store.Reader) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 from typing import Final
 
 from journal._consumers.control import Control
@@ -13,6 +14,7 @@ from journal._log.cursors import READ_MODEL_KIND
 from journal._log.hooks import Hooks
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.tables import Checkpoint
+from journal.errors import CompactedCursorError
 from journal.values import Committed
 from recovery.retry import Retry
 
@@ -32,7 +34,8 @@ class SqlProjection(Projection):
     def __init__(
         self, ctx: Context, hooks: Hooks, control: Control, name: str, *, checkpoints: Checkpoints, retry: Retry
     ) -> None:
-        super().__init__(ctx, hooks, control, name, checkpoints.model.stream, retry)
+        model = checkpoints.model
+        super().__init__(ctx, hooks, control, name, model.stream, retry, past_compacted=model.past_compacted)
         self._checkpoints = checkpoints
         # Remembering the checkpoint saves a transaction in each round. If it's stale, the next page finds out.
         self._known: Checkpoint | None = None
@@ -87,6 +90,12 @@ class SqlProjection(Projection):
             raise CursorChangedError
         if (yield from checkpoints.rewind_if_ahead(self._cursor.position, stored)):
             raise CursorChangedError
+        try:
+            # With `past_compacted`, a read notices a stream's forgotten events only when it reaches the last of them.
+            yield from Read(partial(checkpoints.check_not_compacted, stored.position), is_long=True)
+        except CompactedCursorError:
+            self._cursor.position = stored.position  # The tables must not count as current.
+            raise
         return stored
 
     def _run_round(self) -> Steps[None]:

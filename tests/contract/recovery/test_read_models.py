@@ -6,6 +6,7 @@ import sqlite3
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -477,6 +478,81 @@ def test_model_of_one_stream_starts_and_rebuilds_after_another_was_compacted(j: 
         rebuild(shop.model(stream="other"), j)
 
 
+def forget_webhooks(j: Journal, clock: Clock, *, with_streams: bool = False) -> None:
+    j.save_cursor("webhooks", j.head())
+    for _ in range(1 + with_streams):
+        clock.advance(2 * HOUR_NS)
+        j.forget_events("webhook-", older_than=timedelta(hours=1), with_streams=with_streams, past_read_models=True)
+
+
+@pytest.mark.parametrize("deletion", ["compact", "forget", "forget with streams"])
+def test_model_is_added_and_rebuilt_past_deleted_events(j: Journal, shop: Shop, clock: Clock, deletion: str) -> None:
+    shop.sell(j, 97, stream="webhook-1")
+    shop.sell(j, 1)
+    last = shop.sell(j, 98, 99, stream="webhook-1")
+    if deletion == "compact":
+        j.compact("webhook-1", last)
+    else:
+        forget_webhooks(j, clock, with_streams=deletion == "forget with streams")
+    with pytest.raises(CompactedCursorError, match=r"stream 'webhook-.*past_compacted="):
+        catch_up(shop.model(past_compacted=["click-"]), j)
+    sales = shop.model(past_compacted=["click-", "webhook-"])
+
+    catch_up(sales, j)
+    assert shop.rows() == [1]
+
+    with running(sales, j):
+        j.wait_for_cursor("sales", j.head())
+        assert (status(j).error, status(j).position) == (None, None)
+        rebuild(sales, j)
+        j.wait_for_cursor("sales", shop.sell(j, 2, stream="webhook-2"))
+    assert shop.rows() == [1, 2]
+
+
+@pytest.mark.parametrize("stream", [None, "webhook-1"])
+def test_cursor_passes_compacted_events_at_the_end_and_stays_there(j: Journal, shop: Shop, stream: str | None) -> None:
+    last = shop.sell(j, 98, 99, stream="webhook-1")
+    j.compact("webhook-1", last)
+    catch_up(shop.model(stream=stream, past_compacted=["webhook-"]), j)
+    assert j.cursor("sales") == last
+
+    with running(shop.model(stream=stream, past_compacted=["webhook-"]), j):
+        assert j.cursor("sales") == last
+        j.wait_for_cursor("sales", shop.sell(j, 1, stream="webhook-1"))
+    assert shop.rows() == [1]
+
+
+def test_failure_after_compacted_events_is_reported_and_can_be_retried(j: Journal, shop: Shop) -> None:
+    j.compact("webhook-1", shop.sell(j, 99, stream="webhook-1"))
+    position = shop.sell(j, 1)
+    sales = shop.model(Stub(ValueError("a bug"), None), past_compacted=["webhook-"])
+
+    with running(sales, j, retry=Retry(initial=3600, maximum=3600)):
+        assert wait_for_error(j, "a bug").position == position
+        with pytest.raises(TimeoutError):
+            j.wait_for_cursor("sales", position, timeout=0.01)
+        assert admin_of(j).retry_consumer("sales", actor="eve", reason="fixed")
+        j.wait_for_cursor("sales", position)
+
+
+@pytest.mark.usefixtures("small_pages")
+@pytest.mark.slow
+def test_restored_tables_get_no_event_after_a_forgotten_one_that_they_need(
+    j: Journal, shop: Shop, clock: Clock
+) -> None:
+    sales = shop.model(past_compacted=["click-"])
+    shop.sell(j, 98, stream="webhook-1")
+    shop.sell(j, *range(30))
+    shop.sell(j, 99, stream="webhook-1")
+    catch_up(sales, j)
+    forget_webhooks(j, clock)
+    shop.execute("DELETE FROM sales; UPDATE journal_projections SET position = 0")
+
+    with running(sales, j):
+        assert wait_for_error(j, "past_compacted=").cursor == 0
+    assert shop.rows() == []
+
+
 def test_erasure_waits_for_the_read_model_and_a_rebuild_omits_its_events(j: Journal, shop: Shop, races: Races) -> None:
     def erase() -> None:
         admin_of(j).erase_stream("ann", actor="eve", reason="asked")
@@ -727,6 +803,8 @@ def test_read_only_journal_raises_before_connecting(open_journal: Open, shop: Sh
         ({"version": "2"}, TypeError),
         ({"name": ""}, ValueError),
         ({"stream": 1}, TypeError),
+        ({"past_compacted": "webhook-"}, TypeError),
+        ({"past_compacted": [1]}, TypeError),
         ({"connect": "shop.db"}, TypeError),
         ({"function": lambda event: None}, TypeError),
         ({"function": lambda db, event: (yield)}, TypeError),
