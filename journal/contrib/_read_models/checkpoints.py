@@ -145,7 +145,8 @@ class Checkpoints:
         if not (yield Callback(self._transaction(Tables.is_installed), ())):
             raise StuckError(
                 f"the table journal_projections was gone right after read model {name!r} created it. "
-                "Make connect open the same database each time, which SQLite's ':memory:' doesn't."
+                "Make connect open the same database each time, which SQLite's ':memory:' doesn't. "
+                "On PostgreSQL, its connections must also have the same search_path."
             )
         reset = self._transaction(lambda tables: tables.reset(force=reason == "rebuild", before_commit=hold_events))
         has_reset = yield Callback(reset, ())
