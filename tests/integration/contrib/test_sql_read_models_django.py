@@ -24,6 +24,26 @@ class Item(models.Model):
     id = models.TextField(primary_key=True)
     cart = models.ForeignKey(Cart, models.CASCADE, related_name="items")
     cents = models.IntegerField()
+
+class Call(Visit):
+    class Meta:
+        proxy = True
+
+class Payment(models.Model):
+    cents = models.IntegerField()
+
+class CardPayment(Payment):
+    pass
+
+class RefundManager(models.Manager):
+    def get_queryset(self):
+        return super().get_queryset().filter(cents__lt=0)
+
+class Refund(Payment):
+    objects = RefundManager()
+
+    class Meta:
+        proxy = True
 """
 SETUP = """
 import asyncio, contextlib, django, journal, unittest
@@ -35,7 +55,7 @@ from tests.support.read_models import catch_up, running, wait_for_error
 
 raises = unittest.TestCase().assertRaisesRegex
 with connection.schema_editor() as editor:
-    for model in (Cart, Item, Visit):
+    for model in (Cart, Item, Visit, Payment, CardPayment):
         editor.create_model(model)
 errors = []
 j = journal.open(":memory:", on_error=errors.append)
@@ -122,6 +142,36 @@ with raises(ValueError, "migrate the table"):
 with raises(TypeError, "Django model Cart"):
     catch_up(sql.ReadModel("sales", lambda: sqlite3.connect("other.db"), print, reset=[Cart]), j)
 assert Cart.objects.count() == 1
+""")
+
+
+def test_reset_empties_exactly_the_listed_models_or_is_refused(each_database: None) -> None:
+    run("""
+def reset(*entries):
+    sql.ReadModel("sales", lambda: connection, print, reset=entries).rebuild(j)
+
+Visit.objects.create().carts.create(id="a")
+with raises(ValueError, "shop_visit_carts.? is not in reset"):
+    reset(Cart)
+reset(Cart, Visit.carts.through)
+Visit.objects.get().carts.create(id="b")
+reset(Call)
+assert (Visit.objects.count(), Visit.carts.through.objects.count(), Cart.objects.count()) == (0, 0, 1)
+
+CardPayment.objects.create(cents=300)
+with raises(ValueError, "list Payment too"):
+    reset(CardPayment)
+with raises(ValueError, "shop_cardpayment.? is not in reset"):
+    reset(Payment)
+reset(Payment, CardPayment)
+assert Payment.objects.count() == 0
+
+Refund.objects.create(cents=-5)
+reset(Refund)
+Payment.objects.create(cents=300)
+with raises(ValueError, "also has other rows"):
+    reset(Refund)
+assert Payment.objects.get().cents == 300
 """)
 
 
