@@ -553,6 +553,16 @@ def test_restored_tables_get_no_event_after_a_forgotten_one_that_they_need(
     assert shop.rows() == []
 
 
+def test_cursor_goes_back_if_restored_tables_lack_only_forgotten_events(j: Journal, shop: Shop, clock: Clock) -> None:
+    shop.sell(j, 99, stream="webhook-1")
+    catch_up(shop.model(), j)
+    forget_webhooks(j, clock, with_streams=True)
+    shop.execute("DELETE FROM sales; UPDATE journal_projections SET position = 0")
+
+    with running(shop.model(), j):
+        assert wait_for_error(j, "deleted events").cursor == 0
+
+
 def test_erasure_waits_for_the_read_model_and_a_rebuild_omits_its_events(j: Journal, shop: Shop, races: Races) -> None:
     def erase() -> None:
         admin_of(j).erase_stream("ann", actor="eve", reason="asked")
