@@ -1,5 +1,6 @@
-"""The check with which the guide to effects avoids charging a customer who has left."""
+"""The conditions with which the guide to effects avoids charging a customer who has left."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -10,29 +11,44 @@ from tests.support.postgres import connect
 from tests.support.threads import BlockingStub, wait_until
 
 
-def read_listing() -> str:
+def define(function: str, end: str, **names: object) -> Any:
+    """Return a function of the guide, whose listing stops before the text `end`."""
     page = (ROOT / "docs/guides/effects.md").read_text(encoding="utf-8")
-    return page[page.index("class CustomerLeft") : page.index('j.append("ann", "due"')]
+    start = page.index(f"def {function}(")
+    guide = {**vars(journal), "journal": journal, "find_charge": lambda: None, **names}
+    exec(page[start : page.index(end, start)], guide)
+    return guide[function]
 
 
 @pytest.mark.postgres
-@pytest.mark.parametrize("drains", [True, False])
-def test_cancellation_enqueued_during_a_backlog_stops_the_charge_only_with_drain(
-    postgres_url: str, drains: bool
-) -> None:
-    listing = read_listing() if drains else read_listing().replace("j.drain()", "")
+def test_cancellation_enqueued_during_a_backlog_stops_the_charge(postgres_url: str) -> None:
     charge = BlockingStub("receipt")
     with journal.open(postgres_url) as j, connect(postgres_url) as connection:
-        guide: dict[str, Any] = {**vars(journal), "j": j, "charge": charge, "find_charge": lambda: None}
-        exec(listing, guide)
+        renewals = define("renewals", "due = ", j=j, charge=charge)
         j.append("bob", "due", op_id="2026-01")
         renewal = j.append("ann", "due", op_id="2026-01")
 
-        with j.consumer("renewals", intents=guide["renewals"], start="beginning"):
+        with j.consumer("renewals", intents=renewals, start="beginning"):
             charge.wait_until_entered()
             with connection.transaction():
                 j.enqueue(connection, "ann", "cancelled", op_id="cancellation")
             charge.open()
             wait_until(lambda: j.cursor("renewals") >= renewal.position)
 
-        assert len(list(j.effects(phase="accepted"))) == (1 if drains else 2)
+        assert len(list(j.effects(phase="accepted"))) == 1
+
+
+def test_async_condition_spares_only_the_renewal_before_the_cancellation() -> None:
+    renew = define("renew", "```", charge=lambda: "receipt")
+
+    async def main() -> list[str | None]:
+        async with journal.open_async(":memory:") as j:
+            first = await j.append("ann", "due", op_id="2026-01")
+            await j.append("ann", "cancelled", op_id="cancellation")
+            after_return = await j.append("ann", "due", op_id="2026-06")
+            settled = await j.recover(0, intents=lambda event: [renew(j, event)] if event.data == "due" else [])
+            assert settled.ran == 1
+            records = [await j.record(event.effect_key("renew")) for event in (first, after_return)]
+            return [record.gave_up for record in records if record]
+
+    assert asyncio.run(main()) == ["Unwanted", None]

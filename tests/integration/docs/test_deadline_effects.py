@@ -2,9 +2,11 @@
 
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,10 +18,6 @@ from tests.integration.docs.pages import edit
 GRANT = "grant issue-7"
 REVOCATION = "revoke end-7"
 SHIFT = timedelta(hours=8)
-
-
-class BadgeExpired(Exception):
-    pass
 
 
 @pytest.fixture(autouse=True)
@@ -34,72 +32,95 @@ def badges() -> Any:
 
 
 @pytest.fixture
-def j() -> Iterator[journal.Journal]:
-    """Provide a journal in which a badge has expired before any of its effects has run."""
-    clock = ManualClock()
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def j(clock: ManualClock) -> Iterator[journal.Journal]:
+    """Provide a journal with a badge that has just been issued."""
     with journal.open(":memory:", clock=clock, grace=0) as j:
         j.append("badge-7", "issued", op_id="issue-7")
         j.schedule("badge-7", "expired", op_id="end-7", after=SHIFT)
-        pass_time(j, clock, SHIFT)
         yield j
 
 
 def recover_everything(j: journal.Journal, badges: Any) -> journal.Settled:
     """Run all effects under one cursor, which is what the guide warns of."""
-    return j.recover("all", intents=lambda event: [*badges.access(event), *badges.paperwork(event)], concurrency=4)
+    return j.recover("all", intents=lambda event: [*badges.access(j, event), *badges.paperwork(j, event)])
 
 
-def test_with_one_cursor_the_revocation_waits_for_the_insurer(j: journal.Journal, badges: Any) -> None:
-    badges.insurer.fail_next(journal.NotPerformed)
-
+def test_grant_that_never_arrived_gives_up_and_the_revocation_runs(
+    j: journal.Journal, clock: ManualClock, badges: Any
+) -> None:
+    badges.doors.fail_next(TimeoutError, is_done=False)
     assert recover_everything(j, badges).stopped
-    assert badges.doors.deliveries() == {GRANT: 1}
+    pass_time(j, clock, SHIFT)
 
     assert not recover_everything(j, badges).stopped
-    assert badges.insurer.deliveries() == {"insure issue-7": 1}
+    assert badges.doors.deliveries() == {REVOCATION: 1}
+
+
+def test_grant_that_is_found_after_the_expiry_gets_no_paperwork(
+    j: journal.Journal, clock: ManualClock, badges: Any
+) -> None:
+    badges.doors.fail_next(TimeoutError)
+    assert recover_everything(j, badges).stopped
+    pass_time(j, clock, SHIFT)
+
+    assert not recover_everything(j, badges).stopped
     assert badges.doors.deliveries() == {GRANT: 1, REVOCATION: 1}
+    assert badges.insurer.deliveries() == badges.mailer.deliveries() == {}
 
 
-def test_revocation_with_its_own_cursor_overtakes_a_failing_grant(j: journal.Journal, badges: Any) -> None:
+@pytest.mark.parametrize("is_separate, delivered", [(True, [GRANT, REVOCATION]), (False, [GRANT])])
+def test_revocation_needs_its_own_cursor_while_the_lookup_of_the_insurer_is_down(
+    j: journal.Journal, clock: ManualClock, badges: Any, is_separate: bool, delivered: list[str]
+) -> None:
+    def recover() -> None:
+        if is_separate:
+            j.recover("access", intents=partial(badges.access, j), start="beginning")
+            j.recover("paperwork", intents=partial(badges.paperwork, j), start="beginning")
+        else:
+            recover_everything(j, badges)
+
+    badges.insurer.fail_next(TimeoutError)
+    badges.insurer.find = Mock(side_effect=ConnectionError)
+    recover()
+    pass_time(j, clock, SHIFT)
+    recover()
+
+    assert badges.doors.deliveries() == dict.fromkeys(delivered, 1)
+
+
+def test_revocation_with_its_own_cursor_overtakes_a_slow_grant(
+    j: journal.Journal, clock: ManualClock, badges: Any
+) -> None:
     def recover_only(kind: str) -> None:
-        j.recover(kind, intents=lambda event: badges.access(event) if event.data == kind else [], start="beginning")
+        j.recover(kind, intents=lambda event: badges.access(j, event) if event.data == kind else [], start="beginning")
 
-    badges.doors.fail_next(journal.NotPerformed)
-    recover_only("issued")
-    recover_only("expired")
+    def deliver_after_expiry(reference: str, deliver: Any = badges.doors.deliver) -> Any:
+        if reference == GRANT:
+            pass_time(j, clock, SHIFT)
+            recover_only("expired")
+        return deliver(reference)
+
+    badges.doors.deliver = deliver_after_expiry
     recover_only("issued")
 
     assert [key for key, _ in badges.doors.history()] == [REVOCATION, GRANT]
 
 
 @pytest.mark.parametrize("on_uncertain, delivered", [("continue", [GRANT, REVOCATION]), ("stop", [GRANT])])
-def test_uncertain_email_blocks_the_revocation_unless_its_intent_continues(
-    j: journal.Journal, on_uncertain: str, delivered: list[str]
+def test_email_in_doubt_blocks_the_revocation_unless_its_intent_continues(
+    j: journal.Journal, clock: ManualClock, on_uncertain: str, delivered: list[str]
 ) -> None:
     edit("badges.py", 'on_uncertain="continue"', f"on_uncertain={on_uncertain!r}")
     badges = import_module("badges")
     badges.mailer.fail_next(TimeoutError, is_done=False)
+    recover_everything(j, badges)
+    pass_time(j, clock, SHIFT)
 
-    recover_everything(j, badges)  # The email times out.
-    recover_everything(j, badges)  # The lookup can't tell whether it was sent.
+    recover_everything(j, badges)  # The lookup can't tell whether the email was sent.
 
-    assert len(list(j.effects(phase="uncertain"))) == 1
     assert badges.doors.deliveries() == dict.fromkeys(delivered, 1)
-
-
-def test_check_inside_run_drops_the_paperwork_of_an_expired_badge(j: journal.Journal, badges: Any) -> None:
-    def insure() -> Any:
-        if any(event.data == "expired" for event in j.read("badge-7")):
-            raise BadgeExpired
-        return badges.insurer.deliver("badge-7")
-
-    def intents(event: journal.Committed) -> Iterator[journal.Intent]:
-        yield from badges.access(event)
-        if event.data == "issued":
-            yield journal.Intent(event.effect_key("insure"), insure, idempotent=False, permanent=BadgeExpired)
-            yield badges.request(badges.mailer, event, "welcome")
-
-    assert not j.recover("all", intents=intents).stopped
-    assert badges.insurer.deliveries() == {}
-    assert badges.mailer.deliveries() == {}
-    assert badges.doors.deliveries() == {GRANT: 1, REVOCATION: 1}

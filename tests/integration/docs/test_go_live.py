@@ -18,7 +18,7 @@ with journal.open(":memory:") as j:
     j.append("ann", "left", op_id="cancellation")
     for _ in range(2):
         assert j.recover(0, intents=intents).stopped is None
-    print(j.record(due.effect_key("renew")).error, *bank.deliveries().values())
+    print(j.record(due.effect_key("renew")).gave_up, *bank.deliveries().values())
 """
 
 
@@ -29,4 +29,4 @@ def test_effects_pay_once_and_spare_a_customer_who_has_left(tmp_path: pathlib.Pa
 
     output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True, timeout=120)
 
-    assert output == "Declined: the customer has left 1 1\n"
+    assert output == "Unwanted 1 1\n"

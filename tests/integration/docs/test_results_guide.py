@@ -110,12 +110,12 @@ def test_uncertain_machine_is_not_published(j: journal.Journal) -> None:
         recover(j)
 
 
-def test_second_try_pays_for_cancelled_bookings_if_their_keys_lack_the_attempt(
+def test_second_try_pays_for_cancelled_bookings_if_they_have_business_keys(
     j: journal.Journal, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    edit("trips.py", 'event.data["attempt"])', 'event.data["attempt"] if step == "card" else 0)')
-    j.append("trip-7", {"kind": "ordered", "attempt": 1, "card": "empty"}, op_id="order-1")
-    j.append("trip-7", {"kind": "ordered", "attempt": 2, "card": "good"}, op_id="order-2")
+    edit("trips.py", 'event.effect_key("book", item)', "(item, event.stream)")
+    j.append("trip-7", {"kind": "ordered", "card": "empty"}, op_id="order-1")
+    j.append("trip-7", {"kind": "ordered", "card": "good"}, op_id="order-2")
 
     j.recover(0, stream="trip-7", intents=importlib.import_module("trips").trip)
 
@@ -124,8 +124,71 @@ def test_second_try_pays_for_cancelled_bookings_if_their_keys_lack_the_attempt(
 
 def test_ten_declined_trips_raise_the_alarm(j: journal.Journal) -> None:
     for number in range(10):
-        j.append(f"trip-{number}", {"kind": "ordered", "attempt": 1, "card": "empty"}, op_id="order-1")
+        j.append(f"trip-{number}", {"kind": "ordered", "card": "empty"}, op_id="order-1")
 
     j.recover(1, intents=importlib.import_module("trips").trip)
 
-    assert Admin(j).status().refused_in_a_row == ["card"]
+    assert Admin(j).status().refused_in_a_row == ["charge"]
+
+
+def test_cancelled_stay_is_undone_without_an_apology(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
+    stays = importlib.import_module("stays")
+    ordered = j.append("trip-9", "ordered", op_id="order-1")
+    j.append("trip-9", "cancelled", op_id="cancellation")
+
+    assert j.recover(0, stream="trip-9", intents=partial(stays.stay, j)).stopped is None
+
+    assert capfd.readouterr().out == "booking flight\ncancelling flight\n"
+    assert stays.hotel.deliveries() == {}
+    with pytest.raises(journal.EffectFailedError):
+        j.result(ordered.effect_key("book", "hotel"))
+
+
+def test_refused_confirmation_blocks_until_its_handler_is_deployed(
+    j: journal.Journal, capfd: pytest.CaptureFixture[str]
+) -> None:
+    checkout = importlib.import_module("checkout")
+
+    def without_handler(event: journal.Committed) -> Iterator[journal.Intent | journal.Execute]:
+        for item in checkout.checkout(event):
+            is_command = isinstance(item, journal.Execute)
+            yield journal.Execute(checkout.confirm, event.stream, name="confirm") if is_command else item
+
+    with journal.open(":memory:", state=checkout.state) as shop:
+        shop.append("order-1", "placed", op_id="request-1")
+        shop.append("order-1", "cancelled", op_id="request-2")
+
+        assert shop.recover("checkout", intents=without_handler).stopped
+        assert not shop.recover("checkout", intents=checkout.checkout).stopped
+
+    assert capfd.readouterr().out == "charge order-1\nrefund order-1\n"
+
+
+@pytest.mark.parametrize("uses_execute", [True, False])
+def test_replay_ships_a_refunded_order_only_if_intents_catches_the_refusal(
+    j: journal.Journal, capfd: pytest.CaptureFixture[str], uses_execute: bool
+) -> None:
+    edit("checkout.py", '("new", "placed")', '("new", "placed") | ("cancelled", "reopened") | ("reopened", _)')
+    checkout = importlib.import_module("checkout")
+
+    def catching(event: journal.Committed) -> Iterator[journal.Intent]:
+        if event.data != "placed":
+            return
+        yield checkout.effect(event, "charge")
+        try:
+            shop.execute(checkout.confirm, event.stream, key="confirm")
+        except journal.Refused:
+            yield checkout.effect(event, "refund")
+        else:
+            yield checkout.effect(event, "ship")
+
+    intents = checkout.checkout if uses_execute else catching
+    with journal.open(":memory:", state=checkout.state) as shop:
+        shop.append("order-1", "placed", op_id="request-1")
+        shop.append("order-1", "cancelled", op_id="request-2")
+        shop.recover(0, intents=intents)
+        shop.append("order-1", "reopened", op_id="request-3")
+        shop.recover(0, intents=intents)
+
+    shipped = "" if uses_execute else "ship order-1\n"
+    assert capfd.readouterr().out == f"charge order-1\nrefund order-1\n{shipped}"

@@ -116,9 +116,9 @@ def stop(sender: subprocess.Popen[str]) -> None:
     assert sender.wait(WAIT_SECONDS) == 0
 
 
-def never_give_up() -> None:
-    """Let a webhook fail for as long as the test takes. With the fixture's delays, 300 attempts last only seconds."""
-    edit("deliveries.py", "= 300", "= 1_000_000")
+def give_up_quickly() -> None:
+    """Let a webhook give up after its second failure, without waiting for the grace period."""
+    edit("deliveries.py", "timedelta(days=3),", "timedelta(microseconds=1), grace=0,")
 
 
 @pytest.fixture
@@ -146,7 +146,6 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
     shutil.rmtree("disk1")
     shutil.rmtree("disk2")
     run_commands(CREATE_AND_PUBLISH)
-    never_give_up()
 
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted)
@@ -188,7 +187,7 @@ def test_webhook_that_was_given_up_is_forgotten_and_a_tenant_can_join_afterwards
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted and endpoints.keys["bob"])
         stop(sender)
-    edit("deliveries.py", "= 300", "= 1")
+    give_up_quickly()
     edit("sender.py", "days=7", "milliseconds=1")
     edit("sender.py", "= 24 * 3600", "= 0")
 
@@ -205,7 +204,7 @@ def test_webhook_that_was_given_up_is_forgotten_and_a_tenant_can_join_afterwards
 
 
 def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -> None:
-    edit("deliveries.py", "= 300", "= 3")
+    give_up_quickly()
     throttled = [response(429, "Retry-After: 1"), response(200)]
     endpoints.answers = {"poisoned": lambda: response(500), "throttled": lambda: throttled.pop(0)}
 
@@ -214,11 +213,10 @@ def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -
         wait_for_delivery(j, events[-1])
         stop(sender)
 
-        assert [outcome(j, event) for event in events] == [("failed", 3), ("accepted", 2), ("accepted", 1)]
+        assert [outcome(j, event) for event in events] == [("failed", 2), ("accepted", 2), ("accepted", 1)]
 
 
 def test_tenant_loses_nothing_while_its_endpoint_is_being_deployed(endpoints: Endpoints) -> None:
-    never_give_up()
     orders = [f"order-{number}" for number in range(10, 30)]
     statuses = [404] * 20 + [400, 401, 402, 403, 405, 410]
 
@@ -308,7 +306,6 @@ def test_dead_tenant_is_given_up_and_resent_by_command(endpoints: Endpoints) -> 
 def test_malformed_or_missing_url_stops_no_other_tenant_and_needs_no_restart(endpoints: Endpoints) -> None:
     Path("tenants/bob").write_text("htp:/[oops", encoding="utf-8")
     endpoints.statuses["bob"] = HTTPStatus.OK
-    never_give_up()
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         waiting = append(j, "cy", "order-3")
@@ -336,6 +333,7 @@ def test_live_tenants_are_served_for_forty_days_and_the_disk_is_flat_once_the_al
     edit("sender.py", "import signal", "import os, signal, time")
     edit("sender.py", "=MIRROR", "=MIRROR, clock=lambda: time.time_ns() + os.path.getsize('days') * 86_400 * 10**9")
     edit("sender.py", "= 24 * 3600", "= 0.2")
+    edit("deliveries.py", "days=3", "days=100")  # The alarm has to come from the oldest event's wait.
     edit("deliveries.py", "timeout(10)", "timeout(2 if tenant == 'hanging' else 10)")
     edit("sender.py", "initial=0.02, maximum=0.02", "initial=1, maximum=1")
 
@@ -429,7 +427,7 @@ def test_secret_urls_are_in_no_log_or_record(endpoints: Endpoints) -> None:
         "order-1": lambda: b"/bob/SECRET-PATH?t=SECRET-TOKEN\r\n\r\n",
         "refused": lambda: response(404, body=b"not found: /ann/SECRET-PATH?t=SECRET-TOKEN"),
     }
-    edit("deliveries.py", "= 300", "= 3")
+    give_up_quickly()
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_for_delivery(j, append(j, "ann", "refused"))
@@ -439,5 +437,5 @@ def test_secret_urls_are_in_no_log_or_record(endpoints: Endpoints) -> None:
     assert "HTTP Request: POST" in read_log()
     assert [line for line in read_log().splitlines() if "SECRET" in line] == []
     commits = b"".join(file.read_bytes() for file in Path("disk2/mirror").iterdir())
-    assert b"gave up after RemoteProtocolError" in commits
+    assert b"give_up_after (last error: RemoteProtocolError" in commits
     assert commits.count(b"SECRET") == 0
