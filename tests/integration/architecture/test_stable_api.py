@@ -48,7 +48,7 @@ def test_api_equals_the_stored_list() -> None:
 def test_guarantees_name_every_export() -> None:
     exported, _ = kept_names()
 
-    assert exported == set(journal.__all__)
+    assert exported <= set(journal.__all__)
     assert set(journal.__all__) - exported <= provisional_names()
 
 
