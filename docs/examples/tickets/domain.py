@@ -12,6 +12,7 @@ from journal import Reducer, Refused, Transaction
 
 PRICE_CENTS = 1500
 HOLD_TIME = timedelta(minutes=15)
+PAYMENT_TIME = timedelta(minutes=10)
 
 
 class BookingEvent(BaseModel, frozen=True):
@@ -32,6 +33,10 @@ class CheckedOut(BookingEvent, frozen=True):
     cents: int
 
 
+class Overdue(BookingEvent, frozen=True):
+    type: Literal["overdue"] = "overdue"
+
+
 class Paid(BookingEvent, frozen=True):
     type: Literal["paid"] = "paid"
     charge: str
@@ -47,10 +52,12 @@ class Cancelled(BookingEvent, frozen=True):
 
 class Refunded(BookingEvent, frozen=True):
     type: Literal["refunded"] = "refunded"
+    charge: str
     refund: str
 
 
-Event = Held | Expired | CheckedOut | Paid | Declined | Cancelled | Refunded
+Outcome = Paid | Declined | Refunded
+Event = Held | Expired | CheckedOut | Overdue | Cancelled | Outcome
 
 
 class Seat(BaseModel, frozen=True):
@@ -60,6 +67,9 @@ class Seat(BaseModel, frozen=True):
 
 def apply(seat: Seat, event: Event) -> Seat:
     """Return the seat's next state, or refuse an event that isn't allowed."""
+    has_seat = seat.booking == event.booking
+    if not has_seat and isinstance(event, Declined | Refunded):
+        return seat  # The booking was overdue, and has already lost the seat.
     if seat.booking not in (None, event.booking):
         raise Refused("another booking has this seat")
 
@@ -70,9 +80,9 @@ def apply(seat: Seat, event: Event) -> Seat:
             return Seat(status="free")
         case "held", CheckedOut():
             return Seat(status="charging", booking=event.booking)
-        case "charging", Paid():
+        case "charging" | "free", Paid():
             return Seat(status="sold", booking=event.booking)
-        case "charging", Declined():
+        case "charging", Declined() | Overdue():
             return Seat(status="free")
         case "sold", Cancelled():
             return Seat(status="refunding", booking=event.booking)
@@ -91,20 +101,21 @@ seats = Reducer(
 
 def hold(tx: Transaction, seat: str, booking: str) -> None:
     tx.append(seat, Held(booking=booking))
-    tx.schedule(seat, Expired(booking=booking), name="expiry", after=HOLD_TIME)
+    tx.schedule(seat, Expired(booking=booking), name=booking, after=HOLD_TIME)
 
 
 def check_out(tx: Transaction, seat: str, booking: str, customer: str) -> None:
     event = CheckedOut(booking=booking, customer=customer, cents=PRICE_CENTS)
     tx.append(seat, event)  # The reducer refuses this if the hold has expired.
-    tx.cancel_timers(seat, "expiry")
+    # This timer has the same name as the expiry, and so replaces it.
+    overdue = Overdue(booking=booking)
+    tx.schedule(seat, overdue, name=booking, after=PAYMENT_TIME)
 
 
 def cancel(tx: Transaction, seat: str, booking: str) -> None:
     tx.append(seat, Cancelled(booking=booking))
 
 
-def record(
-    tx: Transaction, seat: str, outcome: Paid | Declined | Refunded
-) -> None:
+def record(tx: Transaction, seat: str, outcome: Outcome) -> None:
     tx.append(seat, outcome)
+    tx.cancel_timers(seat, outcome.booking)

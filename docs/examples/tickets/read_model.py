@@ -26,6 +26,7 @@ async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
     elif isinstance(data, Paid):
         sale.charge = data.charge
     elif isinstance(data, Refunded):
+        sale.charge = data.charge
         sale.refund = data.refund
 
 

@@ -12,11 +12,12 @@ from domain import (
     Event,
     Paid,
     Refunded,
+    Seat,
     record,
 )
 from read_model import sales
 
-from journal import AsyncJournal, Committed, EffectFailedError, Intent
+from journal import AsyncJournal, Committed, Execute, Intent
 
 
 @asynccontextmanager
@@ -39,25 +40,25 @@ async def running(j: AsyncJournal) -> AsyncGenerator[None]:
 
 async def intents(
     j: AsyncJournal, event: Committed[Event]
-) -> AsyncIterator[Intent]:
+) -> AsyncIterator[Intent | Execute]:
     if isinstance(event.data, CheckedOut):
-        async for intent in take_payment(j, event.stream, event.data):
-            yield intent
+        async for step in take_payment(j, event.stream, event.data):
+            yield step
     elif isinstance(event.data, Cancelled):
-        async for intent in give_refund(j, event.stream, event.data.booking):
-            yield intent
+        async for step in give_refund(j, event.stream, event.data.booking):
+            yield step
 
 
 async def take_payment(
     j: AsyncJournal, seat: str, checkout: CheckedOut
-) -> AsyncIterator[Intent]:
+) -> AsyncIterator[Intent | Execute]:
     booking = checkout.booking
 
-    async def release_seat(_error: EffectFailedError) -> list[Intent]:
-        declined = Declined(booking=booking)
-        await j.execute(record, seat, declined, key=f"{booking}/declined")
-        return []
+    async def has_lost_seat() -> bool:
+        current: Seat = (await j.load(seat)).state
+        return current.booking != booking
 
+    decline = Execute(record, seat, Declined(booking=booking), name="decline")
     yield Intent(
         ("charge", booking),
         run=partial(payments.create_charge, checkout.customer, checkout.cents),
@@ -65,18 +66,24 @@ async def take_payment(
         run_timeout=30,
         not_performed=payments.TRY_AGAIN,
         permanent=payments.CANNOT_PAY,
-        on_permanent_failure=release_seat,
+        give_up_if=has_lost_seat,
+        on_permanent_failure=lambda _: [decline],
     )
     charge = await j.result(("charge", booking), returns=str)
-    paid = Paid(booking=booking, charge=charge)
-    await j.execute(record, seat, paid, key=f"{booking}/paid")
+    yield Execute(
+        record,
+        seat,
+        Paid(booking=booking, charge=charge),
+        name="sell",
+        on_refused=lambda _: give_refund(j, seat, booking),
+    )
 
 
 async def give_refund(
     j: AsyncJournal, seat: str, booking: str
-) -> AsyncIterator[Intent]:
+) -> AsyncIterator[Intent | Execute]:
     charge = await j.result(("charge", booking), returns=str)
-    # No failure is permanent here, because we owe the customer this money.
+    # This effect never gives up, because we owe the customer this money.
     yield Intent(
         ("refund", booking),
         run=partial(payments.create_refund, charge),
@@ -85,5 +92,5 @@ async def give_refund(
         not_performed=payments.TRY_AGAIN,
     )
     refund = await j.result(("refund", booking), returns=str)
-    refunded = Refunded(booking=booking, refund=refund)
-    await j.execute(record, seat, refunded, key=f"{booking}/refunded")
+    refunded = Refunded(booking=booking, charge=charge, refund=refund)
+    yield Execute(record, seat, refunded, name="refund")

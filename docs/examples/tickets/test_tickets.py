@@ -3,7 +3,9 @@
 The tests don't use DATABASE_URL or STRIPE_URL, even if those are set.
 """
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -14,7 +16,7 @@ import service
 import stripe
 from alembic import command
 from alembic.config import Config
-from domain import HOLD_TIME, seats
+from domain import HOLD_TIME, PAYMENT_TIME, seats
 from httpx import ASGITransport, AsyncClient
 from server import api
 from sqlalchemy import NullPool
@@ -95,6 +97,28 @@ async def buy(client: AsyncClient, booking: str) -> str:
     return await final_status(client, booking)
 
 
+@asynccontextmanager
+async def outage(client: AsyncClient, booking: str) -> AsyncGenerator[None]:
+    """Check out. The charge's lookup gets no answer until the block ends."""
+    is_waiting, is_over = asyncio.Event(), asyncio.Event()
+    find_charge = payments.find_charge
+
+    async def hang(customer: str) -> str:
+        is_waiting.set()
+        await is_over.wait()
+        return await find_charge(customer)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(payments, "find_charge", hang)
+        await client.put(booking)
+        await client.put(f"{booking}/checkout", json=CHECKOUT)
+        await is_waiting.wait()
+        try:
+            yield
+        finally:
+            is_over.set()
+
+
 async def test_repeated_requests_are_charged_once(
     client: AsyncClient, provider: FakeProvider
 ) -> None:
@@ -133,7 +157,7 @@ async def test_late_checkout_loses_the_seat(
     assert provider.deliveries() == {("charge", "ben"): 1}
 
 
-async def test_checkout_cancels_the_expiry(client: AsyncClient) -> None:
+async def test_payment_cancels_the_deadline(client: AsyncClient) -> None:
     await buy(client, ANN)
 
     assert await api.state.journal.timers() == []
@@ -146,6 +170,47 @@ async def test_declined_card_releases_the_seat(client: AsyncClient) -> None:
         assert await buy(client, ANN) == "declined"
 
     assert await buy(client, BEN) == "paid"
+
+
+async def test_booking_that_becomes_overdue_in_an_outage_is_never_charged(
+    client: AsyncClient, clock: ManualClock, provider: FakeProvider
+) -> None:
+    provider.fail_next(TimeoutError, is_done=False)
+    async with outage(client, ANN):
+        clock.advance(PAYMENT_TIME)
+
+    assert await final_status(client, ANN) == "declined"
+    assert await buy(client, BEN) == "paid"
+    assert provider.deliveries() == {("charge", "ben"): 1}
+
+
+async def test_overdue_charge_is_refunded_if_the_seat_is_taken(
+    client: AsyncClient, clock: ManualClock, provider: FakeProvider
+) -> None:
+    provider.fail_next(TimeoutError, is_done=True)
+    async with outage(client, ANN):
+        clock.advance(PAYMENT_TIME)
+        await client.put(BEN)
+
+    assert await final_status(client, ANN) == "refunded"
+    assert provider.deliveries() == {("charge", "ann"): 1, ("refund", "ann"): 1}
+    # Ben's hold is untouched, and so is its expiry.
+    assert len(await api.state.journal.timers()) == 1
+    assert await buy(client, BEN) == "paid"
+
+
+async def test_overdue_charge_buys_the_seat_if_it_is_still_free(
+    client: AsyncClient, clock: ManualClock, provider: FakeProvider
+) -> None:
+    provider.fail_next(TimeoutError, is_done=True)
+    async with outage(client, ANN):
+        clock.advance(PAYMENT_TIME)
+        await api.state.journal.fire_timers()
+        assert (await client.get(ANN)).json()["status"] == "overdue"
+
+    assert await final_status(client, ANN) == "paid"
+    assert (await client.put(BEN)).status_code == 409
+    assert provider.deliveries() == {("charge", "ann"): 1}
 
 
 async def test_refund_is_paid_once_and_releases_the_seat(

@@ -17,6 +17,9 @@ from docs.examples.billing.providers import Providers
 from tests.support.workers import TIMEOUT_SECONDS, Kill, SharedClock, Workers
 
 HOLD_SECONDS = 3
+PAYMENT_SECONDS = 3
+"""Short enough for a kill to make some payments overdue."""
+FINAL_STATUSES = ("expired", "paid", "declined", "refunded")
 PRICE_CENTS = 1500
 CUSTOMERS_AT_ONCE = 20
 KINDS = ("buys", "returns", "is declined", "is late", "buys", "returns", "is declined", "leaves", "buys", "hesitates")
@@ -57,6 +60,7 @@ class BoxOffice(Workers):
         self._engine = create_engine(tables_url, poolclass=NullPool)
         self._checkouts: dict[str, Checkout] = {}
         self._outcomes: dict[str, str] = {}
+        self._disappointed: set[str] = set()  # bookings with a good card that didn't get their seat
         self._refused_holds: list[str] = []
         self._is_closing = False
 
@@ -120,8 +124,11 @@ class BoxOffice(Workers):
             return "expired"
         if kind == "is declined":
             return "declined"
+        status = self._wait_for(path, *FINAL_STATUSES)
+        if status != "paid":
+            self._disappointed.add(booking)
+            return status
         if kind == "returns":
-            self._wait_for(path, "paid")
             assert self._put(f"{path}/refund")
             return "refunded"
         return "paid"
@@ -135,12 +142,13 @@ class BoxOffice(Workers):
                 assert response.status_code in (200, 202, 409), response.text
                 return response.is_success
 
-    def _wait_for(self, path: str, status: str) -> None:
+    def _wait_for(self, path: str, *statuses: str) -> str:
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while (booking := self.fetch("GET", path).json()).get("status") != status:
+        while (booking := self.fetch("GET", path).json()).get("status") not in statuses:
             assert not self._is_closing
-            assert time.monotonic() < deadline, (path, booking, status)
+            assert time.monotonic() < deadline, (path, booking, statuses)
             time.sleep(0.5)
+        return str(booking["status"])
 
     def check_money_matches_stripe(self) -> None:
         """Compare the table with what the customers were told, with Stripe's records and with the events."""
@@ -151,7 +159,8 @@ class BoxOffice(Workers):
         charged = [sale for sale in sales if sale.status in ("paid", "refunded")]
         charges = [(each.id, each.customer, each.amount) for each in self.providers.records("charge") if each.paid]
         assert Counter(charges) == Counter((sale.charge, customer_of(sale.booking), sale.cents) for sale in charged)
-        assert Counter(each.data["charge"] for each in self._events("paid")) == Counter(sale.charge for sale in charged)
+        sold = [sale for sale in charged if sale.booking not in self._disappointed]
+        assert Counter(each.data["charge"] for each in self._events("paid")) == Counter(sale.charge for sale in sold)
 
         refunded = [sale for sale in sales if sale.status == "refunded"]
         refunds = [(each.id, each.charge, each.amount) for each in self.providers.records("refund")]
@@ -166,12 +175,15 @@ class BoxOffice(Workers):
             if event.data["type"] == "paid":
                 assert event.stream not in owners
                 owners[event.stream] = event.data["booking"]
-            else:
+            elif event.data["booking"] not in self._disappointed:
                 assert owners.pop(event.stream) == event.data["booking"]
         assert self._refused_holds, "nobody competed for a seat"
 
     def check_no_late_checkout_wins(self) -> None:
         assert {checkout.is_accepted for checkout in self._late_checkouts()} == {False}
+
+    def check_only_overdue_buyers_lose_their_seats(self) -> None:
+        assert self._disappointed <= self._overdue_bookings()
 
     def check_nothing_is_left_to_do(self) -> None:
         assert self._journal.timers() == []
@@ -179,11 +191,19 @@ class BoxOffice(Workers):
 
     def summary(self) -> str:
         found = sum(record.via == "reconcile" for record in self._journal.effects(phase="accepted"))
+        overdue = Counter(
+            self._outcomes[booking] if booking in self._disappointed else "as planned"
+            for booking in self._overdue_bookings()
+        )
         return (
             f"{len(self.providers.records('customer'))} customers, {self.kills} kills, "
             f"bookings {dict(Counter(self._outcomes.values()))}, {found} effects found by lookup, "
-            f"{len(self._refused_holds)} holds of taken seats, {len(self._late_checkouts())} late checkouts"
+            f"{len(self._refused_holds)} holds of taken seats, {len(self._late_checkouts())} late checkouts, "
+            f"overdue payments {dict(overdue)}"
         )
+
+    def _overdue_bookings(self) -> set[str]:
+        return {event.data["booking"] for event in self._events("overdue")}
 
     def _late_checkouts(self) -> list[Checkout]:
         deadlines = {event.data["booking"]: event.at + HOLD_SECONDS * 10**9 for event in self._events("held")}

@@ -19,7 +19,7 @@ import pytest
 
 import journal
 from journal.contrib import sql
-from tests.integration.docs.box_office import HOLD_SECONDS, BoxOffice, Stripe
+from tests.integration.docs.box_office import HOLD_SECONDS, PAYMENT_SECONDS, BoxOffice, Stripe
 from tests.integration.docs.listings import extend
 from tests.integration.docs.pages import ROOT
 from tests.integration.docs.ticket_restore import CLOCK_IN_THE_PAST, Customers, Operator
@@ -208,6 +208,7 @@ def test_sales_match_stripe_after_kills(
     monkeypatch.setenv("DATABASE_URL", url)
     monkeypatch.syspath_prepend(Path.cwd())
     edit("domain.py", "minutes=15", f"seconds={HOLD_SECONDS}")
+    edit("domain.py", "minutes=10", f"seconds={PAYMENT_SECONDS}")
     run_module("alembic", "upgrade", "head")
 
     with BoxOffice(url) as office:
@@ -218,6 +219,7 @@ def test_sales_match_stripe_after_kills(
         office.check_money_matches_stripe()
         office.check_no_seat_is_sold_twice()
         office.check_no_late_checkout_wins()
+        office.check_only_overdue_buyers_lose_their_seats()
         office.check_nothing_is_left_to_do()
 
 
@@ -245,19 +247,22 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
     assert requests_to_stripe
     requests_to_stripe.clear()
     lose_journal(url)
-    shutil.copy(EXAMPLE / "server.py", ".")
     customers.lose_requests_of_buyers(2)
 
     operator = Operator(location, server.log, customers.requests, stripe)
     operator.restore()
     run_module("rebuild")
+    customers.set_hours_ago(1)
     with start(*UVICORN) as server:
         operator.resubmit(server.client)
+        customers.pass_an_hour()  # The payments of the resubmitted checkouts become overdue.
         assert "Not repeated yet" in operator.confirm()
         rounds = 1 + operator.resubmit_until_nothing_is_added(server.client)
 
         assert operator.count_not_repeated() == {"command": 6, "event": 6}  # Each buyer held, checked out and paid.
         customers.check_bookings(server.client)
+        with journal.open(location, readonly=True) as j:
+            assert any(event.data["type"] == "overdue" for event in j.read())
         unaccounted = operator.unaccounted_charges()
         assert len(unaccounted) == 2
         assert operator.list_missing() == unaccounted

@@ -56,8 +56,7 @@ class Customers:
         self.requests: dict[str, Request] = {}
         self._stripe = stripe
         self._outcomes: dict[str, str] = {}
-        self._hours_ago = 12
-        self._pass_an_hour()
+        self.set_hours_ago(11)
 
     def serve_before_backup(self, client: httpx.Client) -> None:
         """Sell one seat, and leave two holds whose timers will be overdue in the restored journal."""
@@ -75,7 +74,7 @@ class Customers:
                 history = SEAT_HISTORIES[number % len(SEAT_HISTORIES)]
                 self._send(client, "hold", Request(seat, booking))
                 self._complete(client, seat, booking, history[turn])
-            self._pass_an_hour()
+            self.pass_an_hour()
         assert not Request("absent", "absent", "/checkout", {"customer": "cus_ann"}).send(client)
         self.check_bookings(client)
 
@@ -89,6 +88,15 @@ class Customers:
 
     def check_bookings(self, client: httpx.Client) -> None:
         assert {booking: self._status(client, booking) for booking in self._outcomes} == self._outcomes
+
+    def pass_an_hour(self) -> None:
+        self.set_hours_ago(self._hours_ago - 1)
+
+    def set_hours_ago(self, hours: int) -> None:
+        self._hours_ago = hours
+        draft = Path("hours_ago.new")  # The server must never read a half-written file.
+        draft.write_text(str(hours))
+        draft.replace("hours_ago")
 
     def _complete(self, client: httpx.Client, seat: str, booking: str, outcome: str) -> None:
         self._outcomes[booking] = outcome
@@ -108,12 +116,6 @@ class Customers:
     def _status(self, client: httpx.Client, booking: str) -> str:
         response = client.get(self.requests[f"{booking}/hold"].booking_path)
         return str(response.raise_for_status().json()["status"])
-
-    def _pass_an_hour(self) -> None:
-        self._hours_ago -= 1
-        draft = Path("hours_ago.new")  # The server must never read a half-written file.
-        draft.write_text(str(self._hours_ago))
-        draft.replace("hours_ago")
 
 
 class Operator:
