@@ -8,75 +8,115 @@ import stripe
 
 from journal import (
     Committed,
-    EffectFailedError,
+    Execute,
     Intent,
     Journal,
     NotPerformed,
     current_attempt,
 )
 
-from .domain import ChargeDue, Paid, record_failure, record_payment
+from .domain import (
+    ChargeDue,
+    Paid,
+    Refunded,
+    record_failure,
+    record_payment,
+    record_refund,
+)
 
 REQUEST_SECONDS = 20
+# Stripe did nothing, and the same request may work later.
+TRY_AGAIN = (stripe.AuthenticationError, stripe.RateLimitError)
 
 
-class InvoiceClosedError(Exception):
-    pass
-
-
-def intents(j: Journal, event: Committed) -> Iterator[Intent]:
+def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
     if not isinstance(event.data, ChargeDue):
         return
     customer, due = event.stream, event.data
     # Unlike the event's ID, these numbers don't depend on which command set the
     # timer. That keeps the key the same if a restore loses that command.
     key = ("charge", customer, due.invoice, due.attempt)
-    name = f"{customer}/invoices/{due.invoice}/{due.attempt}"
-
-    def start_dunning(_error: EffectFailedError) -> list[Intent]:
-        j.execute(record_failure, customer, due, key=f"{name}/failed")
-        return []
-
+    fail = Execute(record_failure, customer, due, name="fail")
     yield Intent(
         key,
-        run=partial(create_charge, j, customer, due),
+        run=partial(create_charge, customer, due),
         reconcile=partial(find_charge, customer),
         run_timeout=60,
-        not_performed=(stripe.AuthenticationError, stripe.RateLimitError),
-        permanent=(stripe.CardError, InvoiceClosedError),
-        on_permanent_failure=start_dunning,
+        not_performed=TRY_AGAIN,
+        permanent=stripe.CardError,
+        give_up_if=lambda: not j.load(customer).state.is_invoice_open,
+        on_permanent_failure=lambda _: [fail],
     )
     paid = Paid(due.invoice, j.result(key, returns=str))
-    j.execute(record_payment, customer, paid, key=f"{name}/paid")
+    yield Execute(
+        record_payment,
+        customer,
+        paid,
+        name="pay",
+        on_refused=lambda _: give_refund(j, customer, paid),
+    )
 
 
-def create_charge(j: Journal, customer: str, due: ChargeDue) -> str:
-    # If Stripe was down, the customer may have left since the timer fired.
-    if not j.load(customer).state.is_invoice_open:
-        raise InvoiceClosedError(f"invoice {due.invoice} is no longer owed")
+def give_refund(
+    j: Journal, customer: str, paid: Paid
+) -> Iterator[Intent | Execute]:
+    key = ("refund", customer, paid.invoice)
+    # This effect never gives up, because we owe the customer this money.
+    yield Intent(
+        key,
+        run=partial(create_refund, paid.charge),
+        reconcile=partial(find_refund, paid.charge),
+        run_timeout=60,
+        not_performed=TRY_AGAIN,
+    )
+    refunded = Refunded(paid.invoice, j.result(key, returns=str))
+    yield Execute(record_refund, customer, refunded, name="refund")
 
-    attempt = current_attempt()
-    if attempt.remaining is not None and attempt.remaining < REQUEST_SECONDS:
-        raise NotPerformed("too late to send the request")
+
+def create_charge(customer: str, due: ChargeDue) -> str:
+    check_time_remains()
     charge = stripe.Charge.create(
         customer=customer,
         amount=due.cents,
         currency="eur",
         metadata={
             "invoice": f"{customer}/{due.invoice}",
-            "key": attempt.idempotency_key,
+            "key": current_attempt().idempotency_key,
         },
     )
     return charge.id
 
 
 def find_charge(customer: str) -> str:
-    key = current_attempt().idempotency_key
     for charge in stripe.Charge.list(customer=customer).auto_paging_iter():
-        is_from_this_effect = getattr(charge.metadata, "key", None) == key
-        if is_from_this_effect and charge.status != "failed":
+        if charge.status != "failed" and is_from_this_effect(charge):
             return charge.id
     raise NotPerformed("Stripe has no such charge")
+
+
+def create_refund(charge: str) -> str:
+    check_time_remains()
+    metadata = {"key": current_attempt().idempotency_key}
+    return stripe.Refund.create(charge=charge, metadata=metadata).id
+
+
+def find_refund(charge: str) -> str:
+    for refund in stripe.Refund.list(charge=charge).auto_paging_iter():
+        if is_from_this_effect(refund):
+            return refund.id
+    raise NotPerformed("Stripe has no such refund")
+
+
+def is_from_this_effect(record: stripe.Charge | stripe.Refund) -> bool:
+    key: str | None = getattr(record.metadata, "key", None)
+    return key == current_attempt().idempotency_key
+
+
+def check_time_remains() -> None:
+    """Keep the promise of `run_timeout`, which is to send nothing after it."""
+    seconds = current_attempt().remaining
+    if seconds is not None and seconds < REQUEST_SECONDS:
+        raise NotPerformed("too late to send the request")
 
 
 def configure_stripe() -> None:

@@ -43,6 +43,13 @@ class Voided(Struct, frozen=True, tag="voided"):
     invoice: int
 
 
+class Refunded(Struct, frozen=True, tag="refunded"):
+    """The customer cancelled while a charge was pending, and it succeeded."""
+
+    invoice: int
+    refund: str
+
+
 class CardChanged(Struct, frozen=True, tag="card_changed"):
     card: str
 
@@ -55,7 +62,7 @@ class Ended(Struct, frozen=True, tag="ended"):
     reason: str
 
 
-Outcome = Paid | Declined | Voided
+Outcome = Paid | Declined | Voided | Refunded
 Event = Subscribed | ChargeDue | Outcome | CardChanged | Prepaid | Ended
 
 
@@ -94,7 +101,7 @@ def apply(plan: Subscription, event: Event) -> Subscription:
             plan.paid_until += PERIOD
             plan.is_invoice_open = False
             plan.is_charging = False
-        case Declined() | Voided():
+        case Declined() | Voided() | Refunded():
             plan.is_charging = False
         case CardChanged(card):
             plan.card = card
@@ -166,7 +173,14 @@ def change_card(tx: Transaction, customer: str, card: str) -> None:
 
 
 def record_payment(tx: Transaction, customer: str, paid: Paid) -> None:
+    if not tx.load(customer).is_active:
+        raise Refused("the customer has cancelled")
     tx.append(customer, paid)
+    schedule_next_charge(tx, customer)
+
+
+def record_refund(tx: Transaction, customer: str, refunded: Refunded) -> None:
+    tx.append(customer, refunded)
     schedule_next_charge(tx, customer)
 
 

@@ -2,6 +2,7 @@
 
 import smtplib
 from collections.abc import Iterator
+from datetime import timedelta
 from email.message import EmailMessage
 from functools import partial
 from os import environ
@@ -10,7 +11,7 @@ from journal import Committed, Intent, Journal
 from journal.contrib import smtp
 
 from .audit import AuditDue, find_differences
-from .domain import Declined, Ended, Paid
+from .domain import Declined, Ended, Paid, Refunded
 
 
 def intents(j: Journal, event: Committed) -> Iterator[Intent]:
@@ -21,6 +22,8 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent]:
         case Declined(invoice, attempt):
             subject = f"Attempt {attempt} for {customer}/{invoice} was declined"
             yield notice(j, event, subject)
+        case Refunded(invoice):
+            yield notice(j, event, f"Invoice {customer}/{invoice} is refunded")
         case Ended(reason):
             yield notice(j, event, f"Subscription {customer} ended: {reason}")
         case AuditDue():
@@ -50,6 +53,7 @@ def mail(event: Committed, to: str, subject: str, body: str) -> Intent:
         idempotent=False,
         permanent=(smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError),
         on_uncertain="continue",
+        give_up_after=timedelta(days=3),
     )
 
 

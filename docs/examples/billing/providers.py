@@ -37,6 +37,7 @@ class Providers:
         mails: The subject of each accepted message.
         charge_fault: How requests for a charge fail.
         lookup_fault: How requests for a list of charges fail.
+        refund_fault: How requests for a refund fail.
         mail_fault: How messages fail.
     """
 
@@ -45,6 +46,7 @@ class Providers:
         self.mails: list[str] = []
         self.charge_fault: Fault = None
         self.lookup_fault: Fault = None
+        self.refund_fault: Fault = None
         self.mail_fault: Fault = None
         self._loop: asyncio.AbstractEventLoop
 
@@ -138,10 +140,13 @@ class Providers:
 
     @web.middleware
     async def _observe(self, request: Any, handler: Any) -> Any:
-        if request.path != "/v1/charges":
-            return await handler(request)
-        fault = self.lookup_fault
-        if request.method == "POST":
+        fault: Fault = None
+        route = (request.method, request.path)
+        if route == ("GET", "/v1/charges"):
+            fault = self.lookup_fault
+        elif route == ("POST", "/v1/refunds"):
+            fault = self.refund_fault
+        elif route == ("POST", "/v1/charges"):
             fault, peer = (
                 self.charge_fault,
                 request.get_extra_info("peername", ("", 0)),

@@ -26,12 +26,14 @@ from starlette.testclient import TestClient
 
 import journal
 from docs.examples.billing import audit, charges, domain, mails, server
-from docs.examples.billing.providers import WEBHOOK_SECRET, Providers
+from docs.examples.billing.providers import WEBHOOK_SECRET, Fault, Providers
 from journal import Journal
+from journal.admin import Admin
 from journal.testing import ManualClock, pass_time
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.postgres import free_port
+from tests.support.restores import Shop
 from tests.support.threads import wait_until
 from tests.support.workers import EVENTS, Kill, SharedClock, Workers
 
@@ -223,6 +225,73 @@ def test_customer_who_leaves_while_stripe_is_down_is_not_charged(billing: Billin
     assert list(billing.journal.read())[-1].data == domain.Voided(invoice=1)
 
 
+@pytest.mark.parametrize("action", ["cancel", "prepay"])
+def test_closed_invoice_is_voided_only_when_the_lookup_finds_no_charge(billing: Billing, action: str) -> None:
+    providers = billing.providers
+    providers.charge_fault = providers.lookup_fault = "refuse"
+    billing.subscribe("good")
+    billing.wait(hours=1)
+    billing.post(action, days=365)
+    billing.wait(hours=1)
+    assert billing.journal.load("cus_ann").state.is_charging
+
+    providers.charge_fault = providers.lookup_fault = None
+    billing.wait(days=40)
+
+    assert billing.attempt_days == [0]
+    assert providers.charges() == []
+    assert list(billing.journal.read())[-1].data == domain.Voided(invoice=1)
+
+
+@pytest.mark.parametrize("refund_fault", [None, "refuse", "lose-response"])
+def test_charge_that_is_found_after_a_cancellation_is_refunded_once(billing: Billing, refund_fault: Fault) -> None:
+    providers = billing.providers
+    providers.charge_fault, providers.lookup_fault = "lose-response", "refuse"
+    billing.subscribe("good")
+    billing.wait(hours=1)
+    billing.post("cancel")
+    billing.wait(hours=1)
+    providers.charge_fault, providers.lookup_fault, providers.refund_fault = None, None, refund_fault
+    billing.wait(days=1)
+    providers.refund_fault = None
+    billing.wait(days=40)
+
+    [charge] = providers.records("charge")
+    [refund] = providers.records("refund")
+    assert (refund.charge, refund.amount) == (charge.id, domain.PRICE_CENTS)
+    assert providers.mails == ["Subscription cus_ann ended: cancelled", "Invoice cus_ann/1 is refunded"]
+    assert audit.find_differences(billing.journal) == []
+
+
+def test_customer_who_returns_during_a_refund_pays_once_even_after_a_replay(billing: Billing) -> None:
+    providers = billing.providers
+    providers.refund_fault = "refuse"
+    billing.subscribe("good")
+    billing.during_next_charge.append(lambda: billing.post("cancel"))
+    billing.wait(hours=1)
+    billing.subscribe("good")
+    providers.refund_fault = None
+    billing.wait(days=1)
+
+    replay = billing.journal.recover(0, intents=partial(charges.intents, billing.journal))
+
+    assert (replay.ran, replay.stopped) == (0, None)
+    assert providers.charges() == ["cus_ann/1", "cus_ann/2"]
+    assert len(providers.records("refund")) == 1
+    assert [event.data.invoice for event in billing.journal.read() if isinstance(event.data, domain.Paid)] == [2]
+
+
+def test_mail_that_fails_for_three_days_is_listed_and_lets_the_next_one_through(billing: Billing) -> None:
+    billing.providers.mail_fault = "refuse"
+    billing.subscribe("good")
+    billing.wait(days=4)
+    billing.providers.mail_fault = None
+    billing.wait(days=30)
+
+    assert billing.providers.mails == ["Invoice cus_ann/2 is paid"]
+    assert [record.gave_up for record in billing.journal.effects(phase="failed")] == ["GivenUp"]
+
+
 def test_failing_providers_cause_no_duplicate(billing: Billing) -> None:
     providers = billing.providers
     providers.charge_fault, providers.lookup_fault, providers.mail_fault = "lose-response", "refuse", "refuse"
@@ -272,6 +341,33 @@ def test_audit_ignores_a_charge_that_waits_for_its_lookup(billing: Billing) -> N
 
     assert billing.providers.charges() == ["cus_ann/1"]
     assert audit.find_differences(billing.journal) == []
+
+
+@pytest.mark.parametrize("is_set_aside", [True, False])
+def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
+    billing: Billing, tmp_path: Path, is_set_aside: bool
+) -> None:
+    with contextlib.ExitStack() as stack:
+        shop = Shop(tmp_path, stack, [tmp_path / "restored"], state=domain.subscriptions, events=domain.Event)
+        billing.clock = shop.clock
+        billing.journal = server.api.state.journal = shop.j
+        billing.subscribe("good")
+        shop.back_up()
+        billing.wait(hours=1)
+        billing.post("cancel")
+        [due] = [event for event in shop.j.read() if isinstance(event.data, domain.ChargeDue)]
+        shop.restore()
+        billing.journal = server.api.state.journal = shop.j
+
+        Admin(shop.j).fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
+        if not is_set_aside:
+            billing.post("cancel")
+        shop.j.confirm_restored(logs=shop.logs)
+        settled = shop.j.recover("charges", intents=partial(charges.intents, shop.j), start="beginning")
+
+        assert (settled.stopped is None) == is_set_aside
+        assert billing.providers.charges() == ["cus_ann/1"]
+        assert billing.providers.records("refund") == []
 
 
 class Servers(Workers):
