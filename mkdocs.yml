@@ -91,6 +91,7 @@ nav:
       - guides/consumers.md
       - guides/results.md
       - guides/timers.md
+      - guides/wait-for-a-provider.md
       - guides/read-models.md
       - guides/testing.md
       - guides/changing-code.md
