@@ -105,6 +105,7 @@ nav:
       - integrations/agents.md
       - integrations/providers.md
       - guides/webhooks.md
+      - integrations/broker.md
       - integrations/engines.md
       - integrations/tracing.md
   - Production:
