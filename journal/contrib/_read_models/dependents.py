@@ -16,11 +16,13 @@ from typing import Any, Final
 import msgspec
 
 from journal._consumers.progress.failures import StuckError
+from journal.contrib._read_models import names
 from journal.contrib._read_models.names import quote, split
 
 Execute = Callable[..., Awaitable[Any]]
 """Runs a statement with parameters of the form `:name` in the reset's transaction, and returns its rows."""
 
+_ALL_ROWS: Final = "1 = 1"
 _POSTGRES_NAME: Final = """
 SELECT quote_ident(nspname) || '.' || quote_ident(relname)
 FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
@@ -61,20 +63,6 @@ GROUP BY child.name, tie.id
 """
 
 
-class Listed(msgspec.Struct, frozen=True, kw_only=True):
-    """The tables that a reset names, as they are written in SQL.
-
-    Attributes:
-        emptied: Those that the library empties.
-        deleted_from: Those from which a statement removes some or all rows.
-        updated: Those that a statement updates.
-    """
-
-    emptied: list[str]
-    deleted_from: list[str]
-    updated: list[str]
-
-
 class _Dependent(msgspec.Struct, frozen=True):
     """A table that is tied to `parent`.
 
@@ -92,44 +80,90 @@ class _Dependent(msgspec.Struct, frozen=True):
 
 
 @contextlib.asynccontextmanager
-async def protecting(listed: Listed, vendor: str, execute: Execute) -> AsyncIterator[None]:
-    """Surround a reset. Raise `StuckError`, which must roll it back, if it affects the rows of an unlisted table."""
+async def protecting(
+    tables: list[str], statements: list[str], vendor: str, execute: Execute
+) -> AsyncIterator[Callable[[str], Awaitable[None]]]:
+    """Surround a reset. Raise `StuckError`, which must roll it back, if it affects rows that it doesn't list.
+
+    `tables` are those that the library empties, as they are written in SQL. The caller must run each of the
+    `statements` with the function that this yields.
+    """
     catalog = _PostgresCatalog(execute) if vendor == "postgresql" else _SqliteCatalog(execute)
-    emptied = await _find_all(catalog, listed.emptied)
-    parents = emptied | await _find_all(catalog, listed.deleted_from)
-    updated = await _find_all(catalog, listed.updated)
+    emptied = await _find_all(catalog, tables)
+    parents = emptied | await _find_all(catalog, names.deleted_from(statements))
+    shared = await _find_all(catalog, names.filtered(statements)) - emptied  # Only some of their rows are listed.
+    updated = await _find_all(catalog, names.updated(statements))
+    await _check_truncation(catalog, names.truncated_with_cascade(statements), parents - shared)
 
     counts: dict[_Dependent, int] = {}
-    for dependent in await _unlisted_dependents(catalog, parents):
-        if not dependent.is_readable:
-            raise _refusal(dependent, "may have rows, which this connection can't read,")
-        await catalog.lock(dependent.parent)
+    for dependent in await _dependents_of(catalog, parents, excluding=parents - shared):
+        is_shared = dependent.name in shared
+        if is_shared and not dependent.is_readable:  # Row security may be what keeps its owners apart.
+            continue
+        await _lock_readable(catalog, dependent)
         is_updated = dependent.name in updated
         # A statement may untie the rows of a table that it updates, but none of those rows may disappear.
-        watched = msgspec.structs.replace(dependent, condition="1 = 1") if is_updated else dependent
+        watched = msgspec.structs.replace(dependent, condition=_ALL_ROWS) if is_updated else dependent
         counts[watched] = await _count(catalog, watched)
         loses_all_parents = dependent.parent in emptied and not dependent.is_partial
-        if counts[watched] and loses_all_parents and not is_updated:
+        if counts[watched] and loses_all_parents and not is_updated and not is_shared:
             raise _refusal(dependent)
 
-    yield
+    async def check_counts(dependents: Iterable[_Dependent]) -> None:
+        for dependent in dependents:
+            if counts[dependent] and await _count(catalog, dependent) < counts[dependent]:
+                raise _shared_refusal(dependent) if dependent.name in shared else _refusal(dependent)
+
+    async def run(statement: str) -> None:
+        # A shared table may lose rows only through its own statement.
+        targets = await _find_all(catalog, names.deleted_from([statement]))
+        may_shrink = [dependent for dependent in counts if dependent.name in targets]
+        await check_counts(may_shrink)
+        await execute(statement)
+        for dependent in may_shrink:
+            counts[dependent] = await _count(catalog, dependent)
+
+    yield run
 
     # Only now do we know what the statements do. For example, a WHERE may have spared all rows that are referred to.
-    for dependent, before in counts.items():
-        if before and await _count(catalog, dependent) < before:
-            raise _refusal(dependent)
+    await check_counts(counts)
 
 
-async def _find_all(catalog: _Catalog, names: Iterable[str]) -> set[str]:
-    found = [await catalog.find(name) for name in names]
+async def _check_truncation(catalog: _Catalog, truncated: list[str], listed: set[str]) -> None:
+    """Raise if TRUNCATE with CASCADE would delete unlisted rows.
+
+    It empties every table that a chain of foreign keys leads to, even if none of its rows refers to anything.
+    """
+    parents = await _find_all(catalog, truncated)
+    reached = set(parents)
+    while dependents := await _dependents_of(catalog, parents, excluding=reached):
+        for dependent in dependents:
+            if dependent.name in listed:
+                continue
+            await _lock_readable(catalog, dependent)
+            if await _count(catalog, msgspec.structs.replace(dependent, condition=_ALL_ROWS)):
+                raise _refusal(dependent)
+        parents = {dependent.name for dependent in dependents}
+        reached |= parents
+
+
+async def _lock_readable(catalog: _Catalog, dependent: _Dependent) -> None:
+    """Prepare to count a dependent's rows, or raise if we can't."""
+    if not dependent.is_readable:
+        raise _refusal(dependent, "may have rows, which this connection can't read,")
+    await catalog.lock(dependent.parent)
+
+
+async def _find_all(catalog: _Catalog, tables: Iterable[str]) -> set[str]:
+    found = [await catalog.find(name) for name in tables]
     return set(filter(None, found))
 
 
-async def _unlisted_dependents(catalog: _Catalog, parents: set[str]) -> list[_Dependent]:
+async def _dependents_of(catalog: _Catalog, parents: set[str], *, excluding: set[str]) -> list[_Dependent]:
     dependents = []
     for parent in sorted(parents):
         dependents += await catalog.dependents(parent)
-    return [dependent for dependent in dependents if dependent.name not in parents]
+    return [each for each in dependents if each.name not in excluding and each.name != each.parent]
 
 
 async def _count(catalog: _Catalog, dependent: _Dependent) -> int:
@@ -143,6 +177,14 @@ def _refusal(dependent: _Dependent, problem: str = "has rows") -> StuckError:
     return StuckError(
         f"table {dependent.name} is not in reset, but {problem} that depend on {dependent.parent}. Nothing was "
         "deleted. If this read model fills that table, add it to reset. Otherwise drop its foreign key or inheritance."
+    )
+
+
+def _shared_refusal(dependent: _Dependent) -> StuckError:
+    return StuckError(
+        f"reset lists only some rows of table {dependent.name}, but deleting from {dependent.parent} would cascade to "
+        "it. Nothing was deleted. Put its DELETE first in reset. If other rows still depend on that table, drop the "
+        "foreign key."
     )
 
 

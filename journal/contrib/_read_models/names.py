@@ -17,6 +17,8 @@ _DELETION: Final = re.compile(
     rf"\b(?:DELETE\s+FROM|TRUNCATE(?:\s+TABLE)?|DROP\s+TABLE(?:\s+IF\s+EXISTS)?)\s+({_TARGET}(?:\s*,\s*{_TARGET})*)",
     re.IGNORECASE,
 )
+_FILTERED_DELETION: Final = re.compile(rf"\bDELETE\s+FROM\s+{_TARGET}[^;]*\bWHERE\b", re.IGNORECASE)
+_CASCADING_TRUNCATION: Final = re.compile(r"\bTRUNCATE\b[^;]*\bCASCADE\b", re.IGNORECASE)
 _UPDATE: Final = re.compile(rf"\bUPDATE\s+{_TARGET}", re.IGNORECASE)
 
 
@@ -24,6 +26,16 @@ def deleted_from(statements: list[str]) -> list[str]:
     """Return the tables that follow DELETE FROM, TRUNCATE or DROP TABLE."""
     lists = [match[1] for match in _DELETION.finditer(_code(statements))]
     return re.findall(_TARGET, ",".join(lists), re.IGNORECASE)
+
+
+def filtered(statements: list[str]) -> list[str]:
+    """Return the tables that follow a DELETE FROM with a WHERE."""
+    return _FILTERED_DELETION.findall(_code(statements))
+
+
+def truncated_with_cascade(statements: list[str]) -> list[str]:
+    """Return the tables that follow a TRUNCATE with CASCADE."""
+    return deleted_from(_CASCADING_TRUNCATION.findall(_code(statements)))
 
 
 def updated(statements: list[str]) -> list[str]:

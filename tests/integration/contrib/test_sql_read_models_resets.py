@@ -175,6 +175,32 @@ def test_truncate_that_would_cascade_keeps_all_rows(on_postgres: Shop) -> None:
     assert on_postgres.counts() == (2, 1)
 
 
+@pytest.mark.parametrize("table", ["invoices", "refunds"])
+def test_truncate_keeps_the_rows_that_refer_to_nothing(on_postgres: Shop, table: str) -> None:
+    on_postgres.execute(
+        ORDERS,
+        "CREATE TABLE invoices (order_id INTEGER UNIQUE REFERENCES orders)",
+        "CREATE TABLE refunds (id INTEGER REFERENCES invoices (order_id))",
+        f"INSERT INTO {table} VALUES (NULL)",
+    )
+
+    with refused(table):
+        on_postgres.reset("TRUNCATE orders CASCADE")
+    on_postgres.reset("TRUNCATE orders CASCADE", f"DELETE FROM {table}")
+
+
+@pytest.mark.parametrize("is_first", [False, True])
+def test_rows_that_a_statement_spares_are_not_lost_to_a_cascade(shop: Shop, is_first: bool) -> None:
+    shop.add_invoice()
+    shop.execute("INSERT INTO invoices VALUES (2)")
+    reset = ["DELETE FROM orders", "DELETE FROM invoices WHERE order_id = 1"]
+
+    with pytest.raises(ValueError, match=r"lists only some rows of table .*invoices"):
+        shop.reset(*(reversed(reset) if is_first else reset))
+
+    assert shop.counts() == (2, 2)
+
+
 def test_table_whose_rows_would_be_left_behind_is_named(on_sqlite_without_checks: Shop) -> None:
     on_sqlite_without_checks.add_invoice("NO ACTION")
 
@@ -209,6 +235,7 @@ def test_cascade_through_a_listed_table_is_refused(shop: Shop) -> None:
         (["UPDATE invoices SET order_id = NULL", Order], (0, 0)),
         (["DELETE FROM orders WHERE id = 2"], (1, 1)),
         (["DELETE FROM invoices WHERE order_id IN (SELECT id FROM orders)"], (2, 0)),
+        (["DELETE FROM invoices WHERE order_id = 1", Order], (0, 0)),
     ],
 )
 def test_reset_that_affects_only_the_listed_tables_runs(shop: Shop, reset: list[Any], counts: tuple[int, int]) -> None:
