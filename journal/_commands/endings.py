@@ -24,6 +24,7 @@ class CommandEnding(msgspec.Struct, frozen=True, omit_defaults=True):
     """The value of the step. `refusal` is the redacted text of the `Refused`, if the command was refused."""
 
     command: str
+    module: str
     consumer: str = ""
     refusal: str | None = None
 

@@ -86,7 +86,8 @@ class ConsumerCommand:
         self._restore_row: _store.Row | None = None  # read together with the status
 
     def repeats(self, first: object) -> bool:
-        if not isinstance(first, ConsumerCommand) or self._call.request != first._call.request:  # noqa: SLF001 - our own class
+        other = first._call if isinstance(first, ConsumerCommand) else None  # noqa: SLF001 - our own class
+        if other is None or not self._call.is_same_command(other.function.__module__, other.request):
             raise ValueError(
                 f"two different commands of this event have the name {self._name!r}. "
                 "Give each its own name. In a loop, include the item, as in name=f'reserve {seat}'."
@@ -142,7 +143,7 @@ class ConsumerCommand:
         """Return whether another consumer has used this name for a different command."""
         # Without a name, `recover` may do any consumer's work.
         is_other_consumer = bool(self._consumer) and ending.consumer not in ("", self._consumer)
-        return is_other_consumer and step.request != self._call.request
+        return is_other_consumer and not self._call.is_same_command(ending.module, step.request)
 
     def _run(self) -> requests.Steps[EffectEnding | None]:
         """Store the command's events or its refusal. Return `None` if the caller has to read how it has ended."""
@@ -191,7 +192,8 @@ class ConsumerCommand:
             raise execution.GuardError(result.failed(write.guards))
 
     def _ending(self, encoded_key: bytes, refusal: str | None = None) -> StepRecord:
-        value = endings.CommandEnding(self._call.function.__qualname__, self._consumer, refusal)
+        function = self._call.function
+        value = endings.CommandEnding(function.__qualname__, function.__module__, self._consumer, refusal)
         return StepRecord(encoded_key, self._ctx.now(), msgspec.json.encode(value), self._call.request)
 
     def _guards(self) -> dict[bytes, int]:

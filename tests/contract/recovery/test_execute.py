@@ -196,6 +196,20 @@ def test_consumers_share_a_name_only_for_an_identical_command(shop: Shop) -> Non
     assert "consumer 'orders' has run another command named 'note'" in str(error_of(different))
 
 
+def test_commands_of_two_modules_are_different_although_their_names_are_equal(shop: Shop) -> None:
+    def other_note(tx: Transaction, stream: str, text: str) -> None:
+        tx.append(stream, text.upper())
+
+    other_note.__module__, other_note.__qualname__ = "shipping", "note"
+    ours, theirs = (Execute(command, "stock", "a", name="note") for command in (note, other_note))
+
+    with pytest.raises(ValueError, match="two different commands"):
+        shop.run(ours, theirs)
+    shop.run(ours)
+
+    assert "has run another command" in str(error_of(shop.run(theirs, cursor="mails", start="beginning")))
+
+
 def test_events_inherit_only_the_trace(j: Journal) -> None:
     trace = {"correlation_id": "c-1", "traceparent": f"00-{'1' * 32}-{'2' * 16}-01"}
     j.append("order-1", "placed", op_id="place", actor="ann", metadata={**trace, "ip": "192.0.2.1"})
