@@ -144,6 +144,8 @@ class EventLog:
             "elapsed_ms": None if record.phase is INTENT else milliseconds(seconds),
             **ids,
         }
+        if record.gave_up:  # After a restore, another event that shares the key must not inherit this.
+            fields["gave_up_for"] = record.event_position
         if record.phase is INTENT:
             # A restore checks the key against it. Applications often bind or mask the name `idempotency_key`.
             fields["effect_digest"] = idempotency_key(self._journal_id, record.key)

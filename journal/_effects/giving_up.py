@@ -7,6 +7,8 @@ that may have happened.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from journal._core.requests import Log, Steps
@@ -16,6 +18,23 @@ from journal._effects.ledger import State
 from journal._format.records import CLEARED, OUT_OF_TIME, UNWANTED, VIA_RESOLVE, GiveUpCause, StoredEffectEvent
 from journal._store import Receipt
 from journal._support.sizes import TEXT_CHARS_MAX
+from journal.errors import EffectConflictError
+
+GAVE_UP_FOR_OTHER: Final = (
+    "it gave up for another event, whose reasons may not apply to this one. "
+    "Give this event's effect a key of its own, or skip this event"
+)
+
+
+def check_lost_give_up(call: EffectCall) -> None:
+    """Raise `EffectConflictError` if the old logs show that the effect gave up, but perhaps for another event."""
+    if call.logged is None or not call.logged.gave_up or call.event is None:
+        return
+    # An event that was lost too has come back at another position, so only a key from `effect_key` still identifies it.
+    identity = (call.event.stream, call.event.epoch, call.event.op_id)
+    has_own_key = isinstance(call.key, tuple) and call.key[: len(identity)] == identity
+    if not has_own_key and call.logged.gave_up_for != call.event_position:
+        raise EffectConflictError(call.key, GAVE_UP_FOR_OTHER)
 
 
 def find_cause(progress: Progress, state: State | None) -> Steps[GiveUpCause | None]:
@@ -47,6 +66,8 @@ def _is_out_of_time(call: EffectCall, last: StoredEffectEvent) -> bool:
     """
     is_resend = last.via is VIA_RESOLVE or last.phase is CLEARED
     if not call.options.give_up_after or is_resend or last.reason == ledger.NOT_STARTED:
+        return False
+    if ledger.has_succeeded(last):  # Only its result was rejected. Another attempt can store that once it is fixed.
         return False
     first_at = dict(last.first_attempts).get(call.event_position)
     return first_at is not None and ledger.started_at(last) - first_at >= call.options.give_up_after

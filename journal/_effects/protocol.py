@@ -180,6 +180,8 @@ def _decide(
     would_reach_provider = verdict not in (Verdict.REUSE, Verdict.WAIT)
     if review.changed and would_reach_provider:
         raise changes.error_for(call, review.changed)
+    if would_reach_provider:
+        giving_up.check_lost_give_up(call)
     if review.awaits_confirmation and would_reach_provider:
         yield from _raise_unconfirmed_restore(call, progress.last_seen)
     return verdict, state, owner, review.suspicion

@@ -165,10 +165,10 @@ def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
     outcome = later.outcome
     failure = later.failure
     acknowledgement = later.acknowledgement
-    gave_up = later.gave_up
+    give_up = later
     if earlier.position == later.position:
         failure = failure or earlier.failure
-        gave_up = gave_up or earlier.gave_up
+        give_up = later if later.gave_up else earlier
         acknowledgement = stored.acknowledgement or logged.acknowledgement
     is_not_performed = outcome == "not-performed" and not later.is_overruled
     is_retry = outcome == "started" and not later.is_overruled
@@ -185,7 +185,8 @@ def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
         is_failure_in_doubt=stored.is_failure_in_doubt or logged.is_failure_in_doubt,
         handled_failure=later.handled_failure or earlier.handled_failure,
         acknowledgement=acknowledgement,
-        gave_up=gave_up,
+        gave_up=give_up.gave_up,
+        gave_up_for=give_up.gave_up_for,
     )
 
 

@@ -96,6 +96,24 @@ def test_condition_sees_a_deadline_that_passes_during_the_call(badges: Badges) -
     assert (badges.sent, badges.record().gave_up) == ([], "Unwanted")
 
 
+def test_effect_waits_while_its_deadline_cannot_fire(open_journal: Callable[..., Journal], clock: Clock) -> None:
+    def apply(has_ended: bool, event: str) -> bool:
+        if event == "ended":
+            raise ConnectionError("the database is down")
+        return has_ended
+
+    badges = Badges(open_journal(state=journal.Reducer(initial=bool, apply=apply, type=bool)), clock)
+    badges.issue()
+    badges.j.schedule("badge-1", "ended", op_id="expiry", after=DAY)
+    badges.wait(2 * DAY)
+
+    stop = badges.recover().stopped
+
+    assert stop is not None
+    assert "timer 'expiry' of stream 'badge-1' has to fire before give_up_if is called" in str(stop.error)
+    assert badges.sent == []
+
+
 @pytest.mark.slow
 def test_condition_sees_a_cancellation_that_waits_in_the_outbox(empty_postgres_journal: str, clock: Clock) -> None:
     with journal.open(empty_postgres_journal, state=HAS_ENDED) as j:
@@ -562,6 +580,37 @@ def test_lost_give_up_is_recorded_again_although_its_cause_is_lost_too(
 
     assert [entry.gave_up for entry in restored.j.history(grant_key())] == ["Unwanted"]
     assert (list(restored.j.unfinished()), len(restored.handled)) == ([], has_handler)
+
+
+@pytest.mark.parametrize("has_handler", [False, True])
+@pytest.mark.parametrize("cancelled, reason", [("badge-1", None), ("badge-2", "conflict")])
+def test_lost_give_up_of_a_shared_key_applies_only_to_its_own_event(
+    restored: RestoredBadges, has_handler: bool, cancelled: str, reason: str | None
+) -> None:
+    if cancelled != "badge-1":
+        restored.j.recover("doors", intents=lambda _: [])
+    restored.options["key"] = ("account", "ann")
+    if has_handler:
+        restored.add_handler()
+    restored.issue(cancelled)
+    restored.end(cancelled)
+    restored.recover()
+    restored.restore()
+
+    assert restored.stop_reason() == reason
+
+    assert (restored.sent, len(restored.handled)) == ([], has_handler and reason is None)
+
+
+def test_resubmitted_event_keeps_its_lost_give_up(restored: RestoredBadges) -> None:
+    restored.recover()
+    restored.issue("badge-2")
+    restored.end("badge-2")
+    restored.recover()
+    restored.restore()
+    restored.issue("badge-2")
+
+    assert (restored.stop_reason(), restored.record("badge-2").gave_up) == (None, "Unwanted")
 
 
 @with_each_guarantee

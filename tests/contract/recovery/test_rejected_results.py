@@ -9,7 +9,7 @@ import pytest
 
 from journal import Intent, Journal, NotPerformed, Settled
 from journal.errors import EffectConflictError
-from tests.support.stubs import Boom, Crash, Stub
+from tests.support.stubs import Boom, Clock, Crash, Stub
 
 UNSTORABLE = object()
 
@@ -24,6 +24,17 @@ def test_deploying_the_fix_unblocks_an_effect_that_is_idempotent_forever(j: Jour
     assert recover(j, Stub(UNSTORABLE), reconcile=lookup).stopped
 
     assert recover(j, Stub("parcel-1"), reconcile=lookup).stopped is None
+
+    assert j.result("ship") == "parcel-1"
+
+
+def test_rejected_results_do_not_use_up_the_time_to_give_up(j: Journal, clock: Clock) -> None:
+    options = {"give_up_after": timedelta(seconds=1), "on_uncertain": "continue"}
+    for _ in range(3):
+        recover(j, Stub(UNSTORABLE), **options)
+        clock.advance(5 * 10**9)
+
+    assert recover(j, Stub("parcel-1"), **options).stopped is None
 
     assert j.result("ship") == "parcel-1"
 

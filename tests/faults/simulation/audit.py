@@ -175,7 +175,8 @@ class Audit:
             return None
         if last.phase is UNCERTAIN:
             return "uncertain outcome was replaced without an operator"
-        if last.reason == "proof-rejected" and phase is not ACCEPTED:
+        # A repeat of such an effect carries the reason along, so that it still counts as a success.
+        if last.reason == "proof-rejected" and phase is not ACCEPTED and entry.reason != last.reason:
             return "success with a rejected result was discarded"
         if last.reason == "permanent":
             return "permanent failure was replaced without an operator"
