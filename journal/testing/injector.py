@@ -42,6 +42,8 @@ class Trace(msgspec.Struct):
         untraced: Files that call the journal but whose lines are not crash points.
         unresolved: The key and error of each failure to resolve an effect, oldest first.
         stops: The key and reason of each effect at which `recover` stopped, unless a later call continued past it.
+        failed_events: The stream and ID of each event at which `recover` stopped because a command failed, unless a
+            later call continued past it.
         exit_error: The traceback, if the scenario called `sys.exit` with an error.
     """
 
@@ -51,6 +53,7 @@ class Trace(msgspec.Struct):
     untraced: set[str] = set()
     unresolved: list[tuple[StoredKey, str]] = []
     stops: list[tuple[StoredKey, str]] = []
+    failed_events: list[tuple[str, str]] = []
     exit_error: str = ""
 
 
@@ -73,6 +76,7 @@ class CrashInjector:
         self._visits: Counter[tuple[str, int]] = Counter()
         self._active_runs = 0
         self._stops: dict[StoredKey, tuple[int, str]] = {}
+        self._failed_events: dict[tuple[str, str], int] = {}
 
     def start(self) -> None:
         """Start counting the crash points that this process passes. Forked children are not traced."""
@@ -90,7 +94,9 @@ class CrashInjector:
     def trace(self, exit_error: str) -> Trace:
         """Return a `Trace` of what the service under test has done so far."""
         stops = [(key, reason) for key, (_, reason) in self._stops.items()]
-        return msgspec.structs.replace(self._trace, stops=stops, exit_error=exit_error)
+        return msgspec.structs.replace(
+            self._trace, stops=stops, failed_events=list(self._failed_events), exit_error=exit_error
+        )
 
     def _on_step(self, when: str, request: object) -> None:
         name = step_name(request)
@@ -109,10 +115,18 @@ class CrashInjector:
             if fields["reason"] == "too-early":
                 cause = "the scenario ended during the grace period"
             self._trace.unresolved.append((fields["key"], cause))
-        if event in ("recovery_stopped", "recovery_settled") and fields["failed_permanently"]:
-            self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > fields["cursor"]}
-        if event == "recovery_stopped":
+        if event in ("recovery_stopped", "recovery_settled"):
+            self._forget_passed_stops(fields)
+        if event == "recovery_stopped" and fields["key"] is not None:
             self._stops[fields["key"]] = (fields["position"], fields["reason"])
+        elif event == "recovery_stopped" and fields["reason"] == "failed":
+            self._failed_events[fields["stream"], fields["op_id"]] = fields["position"]
+
+    def _forget_passed_stops(self, fields: dict[str, Any]) -> None:
+        cursor = fields["cursor"]
+        self._failed_events = {event: position for event, position in self._failed_events.items() if position > cursor}
+        if fields["failed_permanently"]:
+            self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > cursor}
 
     def _on_trace(self, frame: FrameType, event: str, _argument: object) -> Any:
         if not _is_user_code(frame.f_code.co_filename) or frame.f_code.co_name == "<module>":

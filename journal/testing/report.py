@@ -69,7 +69,8 @@ class CrashReport(msgspec.Struct, frozen=True):
         duplicated: Effects that the provider performed too often.
         lost: Effects that the provider did not perform, or only in part, and that are not recorded as uncertain.
         unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
-            listed if it never reaches the provider and does not stop `recover`.
+            listed if it never reaches the provider and does not stop `recover`, and neither is one that gives up. If
+            the command of an `Execute` keeps failing, its event is listed, with the key `(stream, op_id)`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
             Those that are uncertain because their retry failed permanently are listed here too.
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
