@@ -24,6 +24,7 @@ from journal._effects.steps import step_row_keys
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, RestoredRow, StepRecord
 from journal._log.hooks import Hooks
 from journal._log.metadata import trace_ids
+from journal._support.marks import UNHANDLED_REFUSAL, add_mark
 from journal._support.redaction import error_text, split_error
 from journal._support.sizes import OP_ID_BYTES_MAX
 from journal.values import Committed
@@ -180,7 +181,7 @@ class ConsumerCommand:
             return self._failed(error)
         if self.intent.on_permanent_failure is None:
             vars(refusal).setdefault("__notes__", []).append(_NEEDS_HANDLER)
-            return self._failed(refusal)
+            return self._failed(add_mark(refusal, UNHANDLED_REFUSAL))
         _, text = split_error(error_text(refusal, self._ctx.redact))
         yield from self._store_refusal(text)
         return None

@@ -10,7 +10,7 @@ from journal._codec.keys import encode_key
 from journal._core.requests import Context, Log
 from journal._format.records import ConsumerFailure, CursorRow
 from journal._store import TIME_MAX
-from journal._support.marks import CHANGED, has_mark
+from journal._support.marks import CHANGED, UNHANDLED_REFUSAL, has_mark
 from journal._support.redaction import error_text, traceback_text
 from journal.errors import EffectFailedError, EffectUnresolvedError, JournalError, RetryAfter
 from recovery import Stop
@@ -18,6 +18,8 @@ from recovery.retry import Retry
 
 NEEDS_OUTCOME: Final = "needs-outcome"
 """The stored reason of a stop at an uncertain effect that has a handler. Only a definite outcome ends this stop."""
+NEEDS_HANDLER: Final = "needs-handler"
+"""The stored reason of a stop at a refused `Execute` without `on_refused`. The error can be of any subclass."""
 _WAITS: Final = ("too-early", "restored", "owner-silent")
 """The reasons of an effect that waits for a grace period, for the confirmation of a restore, or for another process."""
 
@@ -100,6 +102,8 @@ def next_failure(
         failure = ConsumerFailure(count, is_stuck, key=encode_key(cause.key), reason=reason)
     else:
         failure = ConsumerFailure(count, is_stuck, error=None if error is None else error_text(error, ctx.redact))
+        if error is not None and has_mark(error, UNHANDLED_REFUSAL):
+            failure = replace(failure, reason=NEEDS_HANDLER)
     delay = retry.delay(count, ctx.random())
     if grace_ends_at is not None:  # Earlier rounds are still useful, because they find a request that arrives late.
         delay = min(delay, max(0, grace_ends_at - ctx.now()) / 1e9)

@@ -15,7 +15,7 @@ from journal import _store
 from journal._consumers.control import Control
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.deferred import delete_void_rows, read_failures
-from journal._consumers.progress.failures import after_progress
+from journal._consumers.progress.failures import NEEDS_HANDLER, after_progress
 from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, StoppingError
 from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, RECOVER_KIND, next_revision
@@ -129,7 +129,7 @@ class OwnedCursor(CursorView):
         self._orphaned_at = row.cursor if failure and failure.reason == "orphaned" else None
         # Offer the cursor only if newer code could fix the failure. The other reasons need an operator or a provider,
         # and different code could only get past them by ignoring them.
-        is_resting = failure is not None and failure.is_stuck and failure.reason in (None, "failed")
+        is_resting = failure is not None and failure.is_stuck and failure.reason in (None, "failed", NEEDS_HANDLER)
         if failure is not None and failure.not_before:  # A process that took over would wait for the same `RetryAfter`.
             is_resting = False
         return self._save(replace(row, is_resting=is_resting or self._orphaned_at is not None))

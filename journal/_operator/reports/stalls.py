@@ -122,4 +122,4 @@ def _was_active(
 
 def _stalled(status: CursorStatus, reason: str) -> CursorStatus:
     error = f"{STALLS[reason]} Its last error: {status.error}" if status.is_stuck else STALLS[reason]
-    return replace(status, error=error, is_stuck=True, reason=reason, retry_at=None)
+    return replace(status, error=error, is_stuck=True, reason=reason, retry_at=None, advice=None)
