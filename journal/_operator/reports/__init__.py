@@ -2,6 +2,7 @@
 
 browsing            pages of streams and events, and the search for a provider's reference
 causes              why an effect has stopped, and which effects have the same cause
+commands            the commands that `Execute` has run for an event
 consequences        whether an effect will be sent after a resolution
 cursor_advice       what an operator should do about the reason in a cursor's status
 cursor_failures     what a saved failure means now, and when it needs an operator

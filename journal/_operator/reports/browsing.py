@@ -15,23 +15,30 @@ from journal._effects.ledger import State, idempotency_key, record_of
 from journal._effects.reading import checked_record, effect_pages, read_late_events, state_pages
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._log.streams import Epoch, read_epoch, read_epochs, sequence_of
+from journal._operator.reports.commands import EventCommand, commands_of
 from journal._store import Reader, Row
 from journal.values import EffectRecord
 
 _PAGE_EVENTS: Final = 20
-"""Each event takes five reads, which are round trips on a remote store."""
+"""Each event takes six reads, which are round trips on a remote store."""
 _EFFECTS_MAX: Final = 10
 """The effects shown for one event, which may have any number of them."""
 
 
 class BrowsedEvent(msgspec.Struct, frozen=True):
-    """An event with the effects that started first. `record` is `None` if it was erased, or has a `problem`."""
+    """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`."""
 
     position: int
     problem: str | None = None
     record: OperationRecord | None = None
     effects: list[EffectRecord] = []
     has_more_effects: bool = False
+    commands: list[EventCommand] = []
+
+    @property
+    def work(self) -> list[EffectRecord | EventCommand]:
+        """The effects and the commands, in the order in which they started."""
+        return sorted([*self.effects, *self.commands], key=_start_of)
 
 
 def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
@@ -100,6 +107,10 @@ def search_references(store: _store.Store, text: str) -> Iterator[tuple[list[Sta
         yield page, list(filter(None, records))
 
 
+def _start_of(item: EffectRecord | EventCommand) -> tuple[int, int]:
+    return item.at if isinstance(item, EventCommand) else item.first_at, item.position
+
+
 def _events(reader: Reader, rows: list[Row], hidden: int) -> list[BrowsedEvent]:
     # No index leads from an event to an effect whose key the application chose freely. Those that have not
     # succeeded are few, and matter most.
@@ -115,7 +126,8 @@ def _event(reader: Reader, row: Row, unaccepted: list[Row[StoredEffectEvent]]) -
     if not isinstance(record, OperationRecord) or not record.payload:
         return BrowsedEvent(row.position, row.problem)
     linked = [record_of(each) for each in unaccepted if each.record.event_position == row.position]
-    pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _store.PAGE_RECORDS)
+    identity = (record.stream, record.epoch, record.op_id)
+    pages = effect_pages(reader, None, identity, None, _store.PAGE_RECORDS)
     by_key = {each.key: each for each in chain(linked, *pages) if each}
     effects = sorted(by_key.values(), key=attrgetter("first_at", "position"))
     return BrowsedEvent(
@@ -124,4 +136,5 @@ def _event(reader: Reader, row: Row, unaccepted: list[Row[StoredEffectEvent]]) -
         record=record,
         effects=effects[:_EFFECTS_MAX],
         has_more_effects=len(effects) > _EFFECTS_MAX,
+        commands=commands_of(reader, identity),
     )

@@ -12,6 +12,7 @@ import msgspec
 from journal import _store
 from journal._consumers.repairs import cursor_actions
 from journal._effects.after_restore import logged_effects
+from journal._format.records import UNWANTED
 from journal._log.cursors import read_row
 from journal._operator.reports.effect_states import GONE_ADVICE, state_of
 from journal._operator.reports.permanent_failures import ConsumedEvent, consumed_event
@@ -22,6 +23,7 @@ from journal.values.admin import EffectDetail
 CORRECTION_WARNING: Final = "If a later effect has the old result in its key, that effect can run again."
 LATER_EVENTS_WARNING: Final = "Check that no later event of its stream, such as a cancellation, has made it obsolete."
 _SHARED_KEY: Final = "another event or a direct call uses its key"
+_CONDITION_NOTICE: Final = "If its give_up_if is still true then, it gives up again instead."
 _DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
 _LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it will happen twice."
 
@@ -57,7 +59,10 @@ class Forecast:
             return Consequence(f"It will not be sent unless {_SHARED_KEY}. {GONE_ADVICE}")
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
-        text = f"It {'will' if is_sent else 'will not'} be sent {when}. {self._warning(effect)}"
+        text = f"It {'will' if is_sent else 'will not'} be sent {when}."
+        if effect.record.gave_up == UNWANTED:
+            text += f" {_CONDITION_NOTICE}"
+        text += f" {self._warning(effect)}"
         if event is not None and event.later_events:
             text += f" {LATER_EVENTS_WARNING}"
         return Consequence(text, is_sent)

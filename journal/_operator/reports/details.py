@@ -41,6 +41,7 @@ from journal._format.records import (
     IDEMPOTENT,
     INTENT,
     UNCERTAIN,
+    UNWANTED,
     VIA_RESOLVE,
     OperationRecord,
     RestoredRow,
@@ -80,7 +81,8 @@ def attention(
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
     check_bool(failed, "failed")
     if failed:
-        states = list(permanent_failures.repeatable(store, indexes))
+        # Unwanted effects are finished work, so they are only listed for an operator who asks for their group.
+        states = permanent_failures.repeatable(store, indexes, with_unwanted=group is not None)
     else:
         states = needing_attention(store, now, indexes, unsettled_effects(store, failed_max))
     states.sort(key=lambda state: state.record.key)
@@ -90,6 +92,21 @@ def attention(
         if row.record.key > last and has_prefix(row.record.key, start)
     )
     return list(islice((effect for effect in found if group in (None, effect.group)), limit))
+
+
+def failures_at(store: Store, indexes: Indexes, positions: set[int]) -> list[EffectDetail]:
+    """Return the effects at some positions that `attention` lists with `failed`, in any group."""
+    states = permanent_failures.repeatable(store, indexes, with_unwanted=True)
+    return [effect_detail(store, state, indexes) for state in states if state.position in positions]
+
+
+def unwanted_groups(store: Store, names: list[str]) -> dict[str, list[str]]:
+    """Return the groups of the effects that can be resent, for each name in `Status.unwanted_in_a_row`."""
+    groups: dict[str, set[str]] = {name: set() for name in names}
+    for entry in permanent_failures.recently_unwanted(store) if names else ():
+        for name in groups.keys() & names_in(decode_key(entry.key)):
+            groups[name].add(_group_id(entry, entry.error))
+    return {name: sorted(found) for name, found in groups.items()}
 
 
 def needing_attention(
@@ -200,6 +217,9 @@ def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> E
 
 def _group_id(entry: StoredEffectEvent, cause: str | None) -> str:
     """Return the ID of an effect's group."""
+    if entry.consumer and permanent_failures.is_unwanted(entry):
+        # All of these have the same error, but each kind of effect has its own condition.
+        return effect_group(f"{entry.consumer} {names_in(decode_key(entry.key))[0]}", UNWANTED, set())
     if entry.consumer and is_permanent(entry):
         # An event's ID may look like a status code, which must still set its group apart.
         words = {part for part in decode_key(entry.key) if isinstance(part, str) and not part.isdigit()}

@@ -33,7 +33,7 @@ ADVICE: Final = {
     "handled": "The effect failed permanently, and on_permanent_failure has replaced the rest of its event. "
     "That is final, and the effect is never sent again.",
     "unwanted": "The effect was no longer wanted, so it didn't happen, and the rest of its event didn't run. "
-    "That needs nothing more. If its give_up_if was wrong, fix that, and then you can let the effect run again.",
+    "You don't need to do anything, unless its give_up_if was wrong. In that case, fix it and resend the effect.",
     "handler-pending": "The effect failed permanently, but that could not be recorded as handled yet. "
     "Its on_permanent_failure runs once a retry succeeds in that. The consumer's log has the cause, "
     "which is usually a process of an older release that still has the journal open.",
@@ -44,8 +44,8 @@ ADVICE: Final = {
     "uncertain-after-refusal": "A retry failed permanently, and no lookup has ruled out an earlier success. "
     "Check the provider, and resolve the effect. If you record that it did not happen, it can run again.",
     "uncertain-after-giving-up": "The effect has given up, but an earlier attempt may have succeeded. "
-    "Check the provider, and resolve the effect. If you record that it did not happen, it isn't sent while its "
-    "give_up_if is true, and otherwise gets one more attempt.",
+    "Check the provider, and resolve the effect. If you record that it did not happen, it gets one more attempt, "
+    "unless its give_up_if is true.",
     "failed-permanently-in-doubt": "The effect failed permanently, but an earlier attempt may have succeeded. "
     "Check the provider. If one did, record its result.",
     "found-after-refusal": "An attempt failed permanently, but the lookup found a result. "
@@ -132,6 +132,6 @@ def shown_via(fields: Mapping[str, Any]) -> str | None:
 
 def shown_reason(fields: Mapping[str, Any]) -> str | None:
     """Return a record's reason, unless it would read as a second name for the state."""
-    other_states = ("found-after-refusal", "found-after-restore", "unwanted")
-    is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), *other_states)
-    return None if is_named_by_reason else fields["reason"]
+    is_named_by_reason = recorded_state(fields) in (*_BY_REASON.values(), "found-after-refusal", "found-after-restore")
+    is_give_up = fields["gave_up"] and fields["reason"] == records.PERMANENT
+    return None if is_named_by_reason or is_give_up else fields["reason"]

@@ -26,6 +26,11 @@ from journal.values.admin import CursorStatus
 REPLAY_WARNING: Final = (
     "A retry sends the same idempotency key, so a provider that stores failures repeats them until the key expires."
 )
+UNWANTED_ADVICE: Final = (
+    "If that many cancellations are plausible, you don't need to do anything. Otherwise, fix the effect's give_up_if, "
+    "deploy that, and resend the effects. The condition is asked again, so don't remove it, or the cancelled ones "
+    "will run too. Effects that went to an on_permanent_failure are listed as handled, and can't be resent."
+)
 _RUN_MIN: Final = 10
 """If one card in five is declined, so many failures in a row have a chance of 1 in 10 million."""
 _RECENT_RECORDS: Final = (1_024, 128, 32)
@@ -64,14 +69,15 @@ def count_by_consumer(reader: _store.Reader, indexes: cursor_actions.Indexes) ->
     return Counter(state.record.consumer for state, _ in _read(reader, indexes, None))
 
 
-def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes) -> list[ledger.State]:
+def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes, *, with_unwanted: bool) -> list[ledger.State]:
     """Return the failures that one resolution may cover: they haven't happened, and their events weren't set aside."""
-    undecided = (state for state, last in _read(reader, indexes, None) if last is None or last.action == "failed")
+    found = _read(reader, indexes, None, with_unwanted=with_unwanted)
+    undecided = (state for state, last in found if last is None or last.action == "failed")
     return [state for state in undecided if not state.record.may_have_happened]
 
 
 def _read(
-    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None
+    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None, *, with_unwanted: bool = False
 ) -> Iterator[tuple[ledger.State, ActionRow | None]]:
     """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped.
 
@@ -79,7 +85,9 @@ def _read(
     """
     failures = defaultdict(list)
     for state in islice(ledger.scan_phases(reader, FAILED), failed_max):
-        if state.problem is None and state.record.consumer and ledger.is_unhandled(state.record):
+        if state.problem is not None or not state.record.consumer:
+            continue
+        if ledger.is_unhandled(state.record) or (with_unwanted and is_unwanted(state.record)):
             failures[state.record.consumer].append(state)
     for name, states in failures.items():
         with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
@@ -94,6 +102,17 @@ def _read(
             for state in states:
                 if state.record.event_position in readable:
                     yield state, passed.get(state.record.event_position)
+
+
+def is_unwanted(entry: StoredEffectEvent) -> bool:
+    """Return whether an effect was certainly dropped by its `give_up_if`, and can be resent if that was wrong."""
+    return entry.is_finished_failure and not ledger.is_handled(entry)
+
+
+def recently_unwanted(reader: _store.Reader) -> Iterator[StoredEffectEvent]:
+    """Yield the consumers' unwanted effects among the records in which `runs_of_failures` looks for a run."""
+    entries = (row.record for row in _read_recent(reader) if isinstance(row.record, StoredEffectEvent))
+    return (entry for entry in entries if entry.consumer and is_unwanted(entry))
 
 
 def consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:

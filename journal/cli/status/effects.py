@@ -8,7 +8,9 @@ from collections import defaultdict
 from typing import Final
 
 from journal._effects.after_restore import logged_effects
+from journal._operator.reports.details import unwanted_groups
 from journal._operator.reports.effect_states import state_of
+from journal._operator.reports.permanent_failures import UNWANTED_ADVICE
 from journal.admin import Duplicate, EffectDetail, Status
 from journal.cli import common
 from journal.cli.effects import duplicate_row, read_listed
@@ -25,7 +27,7 @@ _UNCERTAIN_MAX: Final = 500
 
 
 def print_problems(report: Report, status: Status) -> None:
-    """Print a section for each kind of effect that needs an operator."""
+    """Print a section for each kind of effect that needs an operator, or may need one."""
     if status.uncertain:
         _print_uncertain(report, status.uncertain)
     if status.hung_effects:
@@ -34,6 +36,8 @@ def print_problems(report: Report, status: Status) -> None:
         _print_duplicates(report)
     if status.refused_in_a_row:
         _print_repeated_failures(report, status.refused_in_a_row)
+    if status.unwanted_in_a_row:
+        _print_repeatedly_unwanted(report, status.unwanted_in_a_row)
 
 
 def print_permanent_failures(report: Report, consumer: str, failures: list[EffectEvent]) -> None:
@@ -76,6 +80,23 @@ def _print_repeated_failures(report: Report, names: list[str]) -> None:
         "This alarm ends when the effect succeeds, for example for a test order. "
         "If a failure wasn't handled by on_permanent_failure, resolving or dismissing it ends the alarm too."
     )
+
+
+def _print_repeatedly_unwanted(report: Report, names: list[str]) -> None:
+    print_section("Repeatedly unwanted effects")
+    print_values("Effects", [f"{name!r} (ten in a row)" for name in names[: report.limit]])
+    report.print_omitted(len(names))
+    print_paragraph(UNWANTED_ADVICE)
+    for name, groups in unwanted_groups(report.store, names[: report.limit]).items():
+        if not groups:
+            print_paragraph(f"To find the effects of {name!r}:", f"journal effects {report.path}")
+        for group in groups:
+            resolve = f"journal resolve {report.path} --all --failed --group {group}"
+            print_paragraph(
+                f"To list the unwanted effects of {name!r}, and then resend them:",
+                f"{resolve} --dry-run",
+                f"{resolve} --not-performed --reason fixed --resend",
+            )
 
 
 def _print_uncertain(report: Report, count: int) -> None:

@@ -18,7 +18,7 @@ CHARGE = 'effect?key="charge"'
     [
         (None, True, "retry failed permanently, and is not sent again"),
         ("charge-1", True, "attempt failed permanently, but the lookup found a result"),
-        (None, False, "retry failed permanently, but an earlier attempt may have succeeded"),
+        (None, False, "effect failed permanently, but an earlier attempt may have succeeded"),
     ],
 )
 def test_page_explains_a_permanent_failure(tmp_path: Path, found: str | None, has_lookup: bool, notice: str) -> None:

@@ -1,0 +1,70 @@
+"""The commands that `Execute` has run for an event, and how each has ended."""
+
+from __future__ import annotations
+
+import msgspec
+
+from journal import _store
+from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._commands import endings
+from journal._commands.execution import read_event_rows
+from journal._format.records import COMMAND_KEY_PART, ERASED, REFUSAL_KEY_PART, OperationRecord, StepRecord
+from journal._retention.history import read_outcomes
+
+
+class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
+    """A command that has run or was refused. One that has only raised has stored nothing, so it isn't known.
+
+    Attributes:
+        position: The position of the step that records its ending.
+        key: The key from which the IDs of its events are derived.
+        function: The name of its function, or `None` after an erasure.
+        refusal: The text of its `Refused`, or `None` if it has run or the text was erased.
+        events: The stream and ID of each event that it has stored, unless the event or their list was deleted.
+    """
+
+    name: str
+    position: int
+    at: int
+    key: str
+    is_refused: bool
+    function: str | None
+    refusal: str | None
+    events: list[tuple[str, str]]
+
+
+def commands_of(reader: _store.Reader, event_identity: tuple[str, int, str]) -> list[EventCommand]:
+    """Return the commands of the event with a stream, epoch and `op_id`, in the order in which they ended."""
+    prefix = encode_prefix(event_identity)
+    steps = _store.checked(_store.scan_all(reader, _store.STEPS + prefix[: _store.NAME_BYTES_MAX]))
+    found = (_command_of(reader, step) for step in steps if has_prefix(step.record.key, prefix))
+    return sorted(filter(None, found), key=lambda command: command.position)
+
+
+def _command_of(reader: _store.Reader, step: _store.Row[StepRecord]) -> EventCommand | None:
+    """Describe a step, or return `None` if it isn't the ending of a command."""
+    match decode_key(step.record.key):
+        case (str(stream), int(epoch), str(op_id), part, str(name)) if part in (COMMAND_KEY_PART, REFUSAL_KEY_PART):
+            key = endings.command_key((stream, epoch, op_id), name)
+            is_refused = part == REFUSAL_KEY_PART
+        case _:
+            return None
+    ending = endings.decode(step.record)
+    return EventCommand(
+        name=name,
+        position=step.position,
+        at=step.record.at,
+        key=key,
+        is_refused=is_refused,
+        function=None if ending is None else ending.command,
+        refusal=None if ending is None else ending.refusal,
+        events=[] if is_refused else _stored_events(reader, key),
+    )
+
+
+def _stored_events(reader: _store.Reader, key: str) -> list[tuple[str, str]]:
+    steps = read_outcomes(reader, "step", encode_key((COMMAND_KEY_PART, key)))
+    if not steps or steps[0].record.value == ERASED:
+        return []
+    records = (row.record for row in read_event_rows(reader, steps[0]))
+    return [(record.stream, record.op_id) for record in records if isinstance(record, OperationRecord)]
