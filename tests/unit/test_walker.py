@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, TypeVar
 
-from recovery import Intent, Settled
+from recovery import Execute, Intent, Settled
 from recovery.requests import Steps
 from recovery.source import EffectEnding, Unsettled, WalkOptions, Work
 from recovery.walker import Walker
@@ -33,15 +33,17 @@ class FakeEffect:
     encoded_key: bytes
     calls: list[str]
     is_accepted: bool = False
+    handler_name: str = "on_permanent_failure"
 
-    def repeats(self, first: Self) -> bool:
+    def repeats(self, first: object) -> bool:
         return True
 
     def read_status(self) -> Steps[Unsettled]:
         return done(Unsettled(is_new=True))
 
-    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> Steps[EffectEnding]:
-        self.calls.append(f"settle {self.intent.key}, then {following and following.intent.key}")
+    def settle(self, following: object, check_halted: Callable[[int], None]) -> Steps[EffectEnding]:
+        next_key = following.intent.key if isinstance(following, FakeEffect) else None
+        self.calls.append(f"settle {self.intent.key}, then {next_key}")
         return done(EffectEnding(self.intent.run()))
 
     def withdraw(self) -> Steps[None]:
@@ -58,10 +60,11 @@ class FakeSource:
         page = self.pages.pop(0) if self.pages else []
         return done([Work(order) for order in page])
 
-    def prepare(self, intent: Intent, work: Work[Order, FakeEffect]) -> FakeEffect:
-        return FakeEffect(intent, str(intent.key).encode(), self.calls)
+    def prepare(self, item: Intent | Execute, work: Work[Order, FakeEffect]) -> FakeEffect:
+        assert isinstance(item, Intent)
+        return FakeEffect(item, str(item.key).encode(), self.calls)
 
-    def prefetch(self, effects: list[FakeEffect]) -> Steps[None]:
+    def prefetch(self, items: list[FakeEffect]) -> Steps[None]:
         return done(None)
 
     def find_orphan(self, work: Work[Order, FakeEffect]) -> Steps[None]:

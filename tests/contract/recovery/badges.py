@@ -59,7 +59,7 @@ class Badges:
 
     def stop_reason(self, **options: Any) -> str | None:
         stop = self.recover(**options).stopped
-        return stop and stop.reason
+        return stop.reason if stop else None
 
     def record(self, badge: str = "badge-1") -> EffectRecord:
         record = self.j.record(grant_key(badge))

@@ -532,7 +532,7 @@ def test_lost_success_that_is_refused_now_stops_instead_of_refunding(restored: R
 @pytest.mark.parametrize("stock", ["restocked", "sold out"])
 def test_command_stores_nothing_if_a_failover_follows_its_check(postgres_url: str, stock: str) -> None:
     def fail_over(intent: Intent, _record: object) -> str:
-        if intent.run is reserve:
+        if intent.run.__name__ == "reserve":
             mark_restored(postgres_url)
         return "retry"
 
