@@ -70,7 +70,7 @@ class Audit:
         self._ran: set[StoredEffectEvent] = set()
         self._certain_failures: set[Any] = set()
         self._in_flight: dict[bytes, Process] = {}
-        self._lookups: dict[tuple[Process, Any], tuple[int, int]] = {}
+        self._lookups: dict[tuple[Process, Any], tuple[int, float]] = {}
         """The key's position and the time when a process last started to look it up."""
 
     @property
@@ -139,7 +139,7 @@ class Audit:
         # In a restored journal, a proof from `reconcile` is committed together with an intent that never runs.
         is_probe = entry.phase is INTENT and getattr(last_of_commit, "via", None) is VIA_RECONCILE
         if is_probe and self._lookups.get((process, key), (-1,))[0] == self.position(key):
-            self._lookups[process, key] = (row.position, 0)
+            self._lookups[process, key] = (row.position, math.inf)  # The restore has outlasted the grace period.
         problem = self._event_problem(process, key, row)
         if entry.phase is INTENT and self.sim.awaits_confirmation():
             problem = "held effect was started"
@@ -162,8 +162,9 @@ class Audit:
         history = self.history(key)
         if entry.attempts != sum(event.phase is INTENT for event in (*history, entry)):
             return "wrong number of attempts"
+        is_give_up = phase is FAILED and entry.gave_up is not None  # The shop checks it against the provider's record.
         if not history:
-            return None if phase is INTENT else "outcome without an intent"
+            return None if phase is INTENT or is_give_up else "outcome without an intent"
         last = history[-1]
         if phase is not CLEARED and last.phase is ACCEPTED:
             return "accepted outcome was replaced"
@@ -180,6 +181,8 @@ class Audit:
             return "success with a rejected result was discarded"
         if last.reason == "permanent":
             return "permanent failure was replaced without an operator"
+        if is_give_up:
+            return None
         if entry.reason == "handled" and key in self._certain_failures:
             return None  # An earlier record, or its line in the old logs, shows how the attempt has ended.
         if last.reason == "refusal-unconfirmed":
@@ -191,7 +194,8 @@ class Audit:
                 not window or entry.at < first.at + window * SECOND
             )
             return "effect that may have happened was repeated" if is_open(history) and not is_repeatable else None
-        if not is_open(history):
+        is_open_in_old_logs = self.sim.has_old_logs and last.may_have_happened
+        if not is_open(history) and not is_open_in_old_logs:
             return "outcome without an open intent"
         if entry.via is VIA_RECONCILE:
             return self._answer_problem(process, key, entry, last)
@@ -286,7 +290,8 @@ class Audit:
         key, seen, process = current_attempt().key, current_entry(), call.process
         self.sim.log(f"{call} looks up {key}")
         self.sim.check(not self.sim.awaits_confirmation(), "held effect was looked up", key)
-        is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and provider.window)
+        may_follow_failure = provider.may_stop_repeating or seen.reason == "refused"
+        is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and may_follow_failure)
         is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(call)
         self.sim.check(is_open and is_known, "lookup without an open intent", key)
         self.sim.check(not self._is_in_flight_elsewhere(seen, process), "lookup of an effect in flight", key)
@@ -296,7 +301,7 @@ class Audit:
 
     def _may_be_lost(self, call: Call) -> bool:
         """Return whether a restore may have lost an attempt. Recovery allows for that after confirmation too."""
-        looks_up_first = call.name.startswith(("recover", "consume"))
+        looks_up_first = call.name.startswith(("recover", "consume", "race"))
         return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 
     def commit_failed(self, process: Process, write: Pending) -> None:

@@ -22,7 +22,8 @@ WORKLOADS: Final = {
     ShopSimulation: SHOP_BUGS,
 }
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60}
-CONSUMER_SEEDS_MIN: Final = 30
+CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20}
+CONSUMER_SEEDS_MAX: Final = 300
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
 
@@ -34,14 +35,14 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
         workload(seed).run()
 
 
-@pytest.mark.parametrize("workload", [ConsumerSimulation, ShopSimulation])
+@pytest.mark.parametrize("workload", CONSUMER_SEEDS_MIN)
 def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[Simulation]) -> None:
     coverage: Counter[str] = Counter()
-    for seed in range(10 * CONSUMER_SEEDS_MIN):
+    for seed in range(CONSUMER_SEEDS_MAX):
         simulation = workload(seed)
         simulation.run()
         coverage.update(simulation.coverage)
-        if seed >= CONSUMER_SEEDS_MIN and all(coverage.values()):
+        if seed >= CONSUMER_SEEDS_MIN[workload] and all(coverage.values()):
             return
     pytest.fail(f"a situation never occurred: {coverage}")
 

@@ -1,10 +1,16 @@
-"""Planted bugs in timers and handled failures, which show that the shop's invariants can fail."""
+"""Planted bugs in timers, compensations, giving up and commands, which show that the shop's invariants can fail."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
-from journal._effects import handlers, ledger
+from msgspec.structs import replace
+
+from journal._commands.execution import CommandCall
+from journal._consumers.events.command_calls import ConsumerCommand
+from journal._effects import giving_up, handlers, ledger, lookups
+from journal._effects.after_restore import logged_effects
+from journal._effects.calls import EffectCall
 from journal._timers import cron, firing, permission, setting
 from journal._timers.firing import Firing
 from recovery.settler import Settler
@@ -39,6 +45,34 @@ def _handle_unconfirmed_failure(real: Any, call: Any, state: Any) -> Any:
     return real(call, state)
 
 
+def _give_up_at_once(_real: Any, progress: Any, cause: Any, state: Any, *_: Any) -> Any:
+    return giving_up.record(progress, state, cause, handlers.failure_reason(progress.call))
+
+
+def _without_grace(real: Any, call: EffectCall) -> Any:
+    """Omit the grace period only where a repeat is harmless, so that no duplicate reveals the bug first."""
+    is_affected = call.can_give_up and call.intent.idempotent
+    return 0 if is_affected else real(call)
+
+
+def _repeat_although_unwanted(real: Any, progress: Any, state: Any) -> Any:
+    cause = yield from real(progress, state)
+    if ledger.is_open(state) and progress.call.intent.idempotent:
+        progress.give_up_cause = cause = None
+    return cause
+
+
+def _ignore_logged_give_up(real: Any, rows: Any) -> Any:
+    logged = real(rows)
+    is_ignored = logged is not None and logged.gave_up and not logged.handled_failure
+    return replace(logged, gave_up=None, failure="") if is_ignored else logged
+
+
+def _ignore_concurrent_refusal(real: Any, call: CommandCall, **options: Any) -> Any:
+    call.guards = {}
+    return real(call, **options)
+
+
 SHOP_BUGS: Final = {
     "command ignores a due timer": Bug(firing, "due_before_command", lambda *_: [], "late command won"),
     "firing ignores a cancellation": Bug(
@@ -66,5 +100,26 @@ SHOP_BUGS: Final = {
         _handle_unconfirmed_failure,
         "failure became final|answer about an earlier",
         {"reply-lost": 0.4},
+    ),
+    "giving up omits the lookup": Bug(
+        lookups, "give_up", _give_up_at_once, "happened was given up|happened after it was", {"restore": 0}
+    ),
+    "giving up omits the grace period": Bug(
+        EffectCall, "grace", _without_grace, "happened after it was|happened was given up", {"time": True}
+    ),
+    "unwanted effect is repeated": Bug(giving_up, "find_cause", _repeat_although_unwanted, "effect was sent after its"),
+    "condition overtakes a deadline": Bug(firing, "catch_up", lambda *_: (), "after its deadline", {"time": True}),
+    "restore forgets that an effect gave up": Bug(
+        logged_effects, "pick", _ignore_logged_give_up, "sent after it was given up", {"restore": 1}
+    ),
+    "command ignores a concurrent refusal": Bug(
+        CommandCall, "settle", _ignore_concurrent_refusal, "command succeeded after it was compensated"
+    ),
+    "restore forgets a refusal": Bug(
+        ConsumerCommand,
+        "_read_logged_ending",
+        lambda *_: None,
+        "command succeeded after it was compensated|command that happened was compensated",
+        {"restore": 1},
     ),
 }

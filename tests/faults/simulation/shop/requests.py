@@ -8,8 +8,12 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from journal import Reducer, Refused, Transaction
 from tests.faults.simulation.processes import current_call
+
+ENDINGS: Final = ("cancelled", "lapsed")
 
 
 class Schedule(NamedTuple):
@@ -92,11 +96,27 @@ def kind_of(event: str) -> str:
     return event.partition(" ")[0]
 
 
-def _apply(status: str, event: str) -> str:
+def subject_of(event: str) -> str:
+    """Return the ID that follows an event's kind. For "cancelled" and "lapsed", it's that of the event that ends."""
+    return event.partition(" ")[2]
+
+
+class Order(msgspec.Struct, frozen=True):
+    """The state of a stream. `ended` has the IDs of the events that were cancelled or have lapsed, and only grows."""
+
+    status: str = ""
+    ended: tuple[str, ...] = ()
+
+
+def _apply(order: Order, event: str) -> Order:
     kind = kind_of(event)
-    if kind == "paid" and status == "expired":
+    if kind == "paid" and order.status == "expired":
         raise Refused("the order has expired")
-    return kind if kind in ("placed", "paid", "expired") else status
+    if kind in ("placed", "paid", "expired"):
+        return Order(kind, order.ended)
+    if kind in ENDINGS:
+        return Order(order.status, (*order.ended, subject_of(event)))
+    return order
 
 
-ORDER: Final = Reducer(str, _apply, str)
+ORDER: Final = Reducer(Order, _apply, Order)

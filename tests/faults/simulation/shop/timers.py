@@ -105,7 +105,7 @@ class TimerModel:
 
     def apply(self, request: Request, began_at: int, sent_in: int) -> None:
         """Check and apply a command that has just committed, given its `now` and the step in which it was sent."""
-        self._check_in_time(request)
+        self.check_in_time(request)
         before = self.pending.copy()
         steps = range(sent_in + 1, self._sim.steps)
         for index, action in enumerate(request.actions):
@@ -119,7 +119,8 @@ class TimerModel:
             elif isinstance(action, Cancel):
                 self._cancel(action)
 
-    def _check_in_time(self, request: Request) -> None:
+    def check_in_time(self, request: Request) -> None:
+        """Check that a command that has just committed has not overtaken a timer that is due."""
         sim = self._sim
         is_direct_cancellation = request.is_direct and isinstance(request.actions[0], Cancel)
         if is_direct_cancellation or sim.awaits_confirmation():

@@ -14,17 +14,30 @@ import structlog
 
 from journal import Committed, Refused, SequenceConflictError
 from journal._audit.log_writer import EventLog
+from journal._codec.keys import decode_key
 from journal._commands.execution import _RejectedError
-from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
+from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, OperationRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
-from journal._store import Receipt, Row
+from journal._store import LOG_SECRET_KEY, Pending, Receipt, Row, Write, encode
 from journal._timers.firing import _OutdatedError
 from journal.admin import Admin
 from journal.errors import EffectConflictError, InvalidOperationError
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX
 from tests.faults.simulation.processes import Call, Observer, Process, current_call
 from tests.faults.simulation.scheduler import SECOND
-from tests.faults.simulation.shop.requests import ORDER, Action, Append, Cancel, Load, Request, Schedule, kind_of
+from tests.faults.simulation.shop.plans import CANCELLABLE
+from tests.faults.simulation.shop.requests import (
+    ENDINGS,
+    ORDER,
+    Action,
+    Append,
+    Cancel,
+    Load,
+    Order,
+    Request,
+    Schedule,
+    kind_of,
+)
 from tests.faults.simulation.shop.sagas import OVERRULINGS, Sagas
 from tests.faults.simulation.shop.timers import (
     CLOSE_RACE_SECONDS,
@@ -43,9 +56,13 @@ from tests.support.stubs import Boom
 
 START_SECONDS: Final = 1_800_000_000
 REQUESTS_MAX: Final = 40
-TIMER_EVENTS: Final = ("expired", "renewed", "reminded")
+TIMER_EVENTS: Final = ("expired", "renewed", "reminded", "lapsed")
+COMMAND_EVENTS: Final = ("confirm", "close", "activate")
 DELAYS: Final = (0, 30, 100, 100, 300, 300, 1_000, 25 * DAY, -WEEK + 50, -8 * DAY)
 """A negative delay is that of a timer which is imported from another system."""
+DEADLINES: Final = (50, 300, 1_000)
+LOG_SECRET: Final = b"secret"
+LOG_SECRET_WRITE: Final = Write(rows=[(LOG_SECRET_KEY, encode(LOG_SECRET))])
 JUMPS: Final = (20, 100, 100, 400, 1_000, 3 * DAY, 30 * DAY, 30 * DAY)
 
 TOO_LATE: Final = "payments refused after the deadline"
@@ -70,7 +87,7 @@ class ShopSimulation(Simulation):
     """Clients set, replace and cancel timers, while consumers fire them and run the sagas of their events.
 
     The providers never lie, the operator records only the truth, and each restore has complete logs. Nothing therefore
-    excuses a second delivery.
+    excuses a second delivery. If the effects have a grace period, the clock only jumps forward.
 
     Attributes:
         command_times: The `now` of the last complete run of each request in each process.
@@ -85,8 +102,9 @@ class ShopSimulation(Simulation):
     rejections = (_RejectedError, _OutdatedError, Refused)
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
-        defaults = {"time": False, "steps": 3_000, "always-silent": 0, "unstorable-result": 0, "callers": 10}
+        defaults = {"steps": 3_000, "always-silent": 0, "unstorable-result": 0, "callers": 10}
         super().__init__(seed, defaults | (settings or {}))
+        self.uses_time = self.setting("time", False, False, True)
         self.clock_offset = START_SECONDS
         self.stall_probability = min(self.stall_probability, 0.02)
         self._fault_levels = (0.0, 0.0, 0.0, 0.02, 0.05)
@@ -94,8 +112,11 @@ class ShopSimulation(Simulation):
         self.requests: dict[str, Request] = {}
         self.command_times: dict[tuple[Process, str], int] = {}
         self._orders = [f"order-{number}" for number in range(self.setting("orders", 1, 3, 6))]
+        self._cancellable: list[tuple[str, str]] = []  # the stream and the ID of each such event
         self._sent_in: dict[tuple[Process, str], int] = {}  # the step of the first call
         self._consumers: dict[Process, Call] = {}
+        self._events: list[Committed[str]] = []
+        self._events_read_at = 0
         self._lost_timers: list[Committed[str]] = []
         self._rejection: type[Exception] | None = None
         self._lines = io.StringIO()
@@ -104,7 +125,7 @@ class ShopSimulation(Simulation):
         self._old_lines = ""
         self._model = TimerModel(self)
         self._cron = CronModel(self)
-        self._sagas = Sagas(self)
+        self.sagas = Sagas(self)
         self.coverage.update(dict.fromkeys([TOO_LATE, FIRED_BY_COMMAND, KILLS, RESTORES, FORWARD, BACK], 0))
 
     @property
@@ -113,6 +134,7 @@ class ShopSimulation(Simulation):
         return self.now() // SECOND
 
     def set_up(self) -> Events:
+        self._store_log_secret()
         self._observer = Observer(self).journal
         service: Events = {
             self._consume: (0, 8, 8),
@@ -120,13 +142,15 @@ class ShopSimulation(Simulation):
             self._fire_timers: (0, 3),
             self._declare_cron: (0, 2),
             self._race_deadline: (0, 6),
+            self._book: (3, 10),
+            self._cancel_booking: (0, 1),
         }
         operator: Events = {
             self.confirm: (6,),
             self._release: (1, 4),
             self._fire_lost_timer: (0, 8),
-            self._sagas.resolve_doubts: (3,),
-            self._sagas.overrule: (0, 1),
+            self.sagas.resolve_doubts: (3,),
+            self.sagas.overrule: (0, 1),
             self._resolve: (0,),
         }
         faults: Events = {
@@ -140,9 +164,31 @@ class ShopSimulation(Simulation):
         }
         return service | operator | faults
 
+    def _store_log_secret(self) -> None:
+        """Do what the first process of a journal on disk would, so that the old logs show how a command has ended."""
+        self._event_log.secret = LOG_SECRET
+        self.store.commit(lambda: [Pending(LOG_SECRET_WRITE)], 0)
+        self.writes.append(LOG_SECRET_WRITE)
+
     def events(self) -> list[Committed[str]]:
         """Return the stored events."""
-        return list(self._observer.read())
+        if self._events_read_at != self.store.head():  # No position is used twice, even after a restore.
+            self._events_read_at = self.store.head()
+            self._events = list(self._observer.read())
+        return self._events
+
+    def has_ended(self, event: Committed[str]) -> bool:
+        """Return whether an event has been cancelled or has lapsed."""
+        endings = [f"{kind} {event.op_id}" for kind in ENDINGS]
+        return any(each.data in endings for each in self.events())
+
+    def check_deadline(self, event: Committed[str], since: int) -> None:
+        """Check that an event's deadline has fired, if that has been due since a time."""
+        timers = self._model.of_stream(event.stream)
+        if self.uses_time and timers:  # Otherwise the clock may have gone back for a moment.
+            first = timers[0]
+            is_overdue = first.event == f"lapsed {event.op_id}" and max(first.due, first.first_since or 0) < since
+            self.check(not is_overdue, "effect was sent after its deadline", first)
 
     # The clients
 
@@ -179,6 +225,27 @@ class ShopSimulation(Simulation):
                 commands.append([Append(order, f"moved {key}"), unchanged])
         return Request(key, choose(commands))
 
+    def _book(self) -> None:
+        """Append an event whose steps can give up or be refused, perhaps with a deadline."""
+        if len(self.requests) >= REQUESTS_MAX:
+            return
+        key, order = f"request-{len(self.requests)}", self.random.choice(self._orders)
+        actions: list[Action] = [Append(order, f"{self.random.choice(CANCELLABLE)} {key}")]
+        if self.chance(0.3):
+            actions.append(Schedule(order, None, f"lapsed {key}", self.seconds + self.random.choice(DEADLINES)))
+        self._cancellable.append((order, key))
+        self._send(Request(key, actions))
+
+    def _cancel_booking(self) -> None:
+        if self._cancellable:
+            self.cancel(*self.random.choice(self._cancellable))
+
+    def cancel(self, order: str, op_id: str) -> None:
+        """Send the cancellation of an event, unless that has been done."""
+        if self._has_server() and (order, op_id) in self._cancellable:
+            self._cancellable.remove((order, op_id))
+            self._send(Request(f"request-{len(self.requests)}", [Append(order, f"cancelled {op_id}")]))
+
     def _race_deadline(self) -> None:
         """Pay for an order that is about to expire, or that should just have expired."""
         for timer in self._model.pending:
@@ -203,7 +270,7 @@ class ShopSimulation(Simulation):
 
     # The service
 
-    def validate(self, event: str, _status: str) -> None:
+    def validate(self, event: str, _order: Order) -> None:
         """Reject reminders while a bad release is deployed."""
         if self._rejection and kind_of(event) == "reminded":
             self._model.note_rejection(event)
@@ -211,7 +278,7 @@ class ShopSimulation(Simulation):
 
     def _consumer_options(self) -> dict[str, Any]:
         return {
-            "intents": self._sagas.intents,
+            "intents": self.sagas.intents,
             "concurrency": self.random.choice((1, 3)),
             "on_uncertain": self.random.choice(("stop", "continue")),
         }
@@ -233,6 +300,19 @@ class ShopSimulation(Simulation):
         else:
             recover = methodcaller("recover", 0, **self._consumer_options())
         self.start("recover", recover, errors=(Boom,))
+
+    def race(self, stream: str, op_id: str) -> None:
+        """Start a second worker at an event whose turn it is."""
+        if self._is_running("race") or not self._has_server():
+            return
+        for event in self.events():
+            if (event.stream, event.op_id) == (stream, op_id):
+                recover = methodcaller("recover", event.position - 1, stream=stream, **self._consumer_options())
+                self.start("race", recover, errors=(Boom,))
+
+    def _has_server(self) -> bool:
+        """Return whether a thread can start a call. It would pause if it had to open a process for that."""
+        return not all(process.is_closing for process in self.processes)
 
     def _fire_timers(self) -> None:
         self.start("fire_timers", methodcaller("fire_timers"))
@@ -284,6 +364,8 @@ class ShopSimulation(Simulation):
         error = self.clock_offset - START_SECONDS
         if abs(error) > DAY and self.chance(0.6):
             jump = -error
+        if self.uses_time:
+            jump = self.random.choice(JUMPS)
         self.clock_offset += jump
         self.coverage[FORWARD if jump > 0 else BACK] += 1
         self.log(f"the clock jumps by {jump} to {self.seconds}")
@@ -293,8 +375,7 @@ class ShopSimulation(Simulation):
         if not events:  # A confirmation needs at least one line.
             return
         super().restore()
-        for provider in self._sagas.providers.values():
-            provider.cancel_requests()
+        self.sagas.note_restore()
         self._old_lines = self._lines.getvalue()
         self._observer = Observer(self).journal
         self._cron.due = self._listed_tick()
@@ -303,6 +384,7 @@ class ShopSimulation(Simulation):
 
     def lose_writes(self) -> None:
         super().lose_writes()
+        self.writes = self.writes or [LOG_SECRET_WRITE]  # Every backup has it.
         self._model.restore(len(self.writes))
 
     # The checks
@@ -313,7 +395,7 @@ class ShopSimulation(Simulation):
 
     def check_record(self, process: Process, row: Row) -> None:
         if isinstance(row.record, StoredEffectEvent):
-            self._sagas.check_record(row.record)
+            self.sagas.check_record(row.record)
 
     def check_write(self, process: Process, receipt: Receipt) -> None:
         self._event_log.committed(receipt, None)  # A process's own logger would lose lines in a crash.
@@ -342,6 +424,9 @@ class ShopSimulation(Simulation):
             caller = call.name if call else ""
             self._model.fire(record.stream, event, record.op_id, is_by_hand=caller.startswith("by hand"))
             self.coverage[FIRED_BY_COMMAND] += caller.startswith("request")
+        elif kind_of(event) in COMMAND_EVENTS:
+            self._model.check_in_time(Request(record.op_id, [Append(record.stream, event)]))
+            self.sagas.check_command(record.stream, event, record.op_id)
         self._model.note_event(record.stream)
 
     def _listed_tick(self) -> int | None:
@@ -365,6 +450,8 @@ class ShopSimulation(Simulation):
         end = self.steps + UNBLOCKING_STEPS_MAX
         while unfinished := self._unfinished():
             self.check(self.steps < end, unfinished, self._model.pending)
+            if self.uses_time:
+                self.clock_offset += 100  # This ends a grace period.
             self._consume()
             self._attend()
             for _ in range(ATTENDANCE_STEPS):
@@ -372,16 +459,16 @@ class ShopSimulation(Simulation):
         self.any_process().shut_down()
         self.drain(self.checked_step)
         for event in self.events():
-            self._sagas.check_finished(event)
+            self.sagas.check_finished(event)
 
         head = self.audit.head
         replay = self.finish("recover", methodcaller("recover", 0, **self._consumer_options()))
-        is_clean = not replay.stopped and not replay.failed_permanently
+        is_clean = not replay.stopped and replay.failed_permanently == self.sagas.count_listed_failures()
         self.check(is_clean and self.audit.head == head, "replay did something", replay)
 
     def _attend(self) -> None:
         """Do what only an operator can: resolve effects, release held timers, and cancel those that are stale."""
-        self._sagas.resolve_doubts()
+        self.sagas.resolve_doubts()
         times = [timer.due for timer in self._model.pending] + [self._cron.due or self.seconds]
         if self.seconds - min(times) > WEEK:
             self._release()
@@ -394,7 +481,7 @@ class ShopSimulation(Simulation):
             return "timer never fired"
         if read_cursor(self.store, CURSOR) < self.events()[-1].position:
             return "consumer did not catch up"
-        if self._sagas.uncertain_keys():
+        if self.sagas.uncertain_keys():
             return "effect stayed uncertain"
         return None
 
@@ -405,5 +492,8 @@ def _payment(order: str, key: str) -> list[Action]:
 
 def _key_of(record: StepRecord) -> str | None:
     """Return the key of a step's request, if it has one. The stored key of a direct call has other parts too."""
+    is_ending_of_execute = decode_key(record.key)[3:4] in [(COMMAND_KEY_PART,), (REFUSAL_KEY_PART,)]
+    if is_ending_of_execute:
+        return None
     found = re.search(rb"request-\d+", record.key)
     return found[0].decode() if found else None
