@@ -97,6 +97,8 @@ BUGS: Final = {
     ),
     "firing drops the later timers": SHOP_BUGS["firing drops the later timers"]._replace(violation="overtook tick"),
     "replaced intents run too": SHOP_BUGS["replaced intents run too"]._replace(violation="has taken the path"),
+    "giving up omits the lookup": SHOP_BUGS["giving up omits the lookup"]._replace(violation="had not happened"),
+    "unwanted effect is repeated": SHOP_BUGS["unwanted effect is repeated"]._replace(violation="after it had ended"),
 }
 
 

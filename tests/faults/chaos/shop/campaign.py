@@ -18,7 +18,7 @@ import journal
 from journal import Committed
 from journal.admin import Admin
 from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Server, Worker
-from tests.faults.chaos.shop import endpoints, ledger, read_models, service, shop
+from tests.faults.chaos.shop import endpoints, ledger, read_models, rentals, service, shop
 from tests.faults.chaos.shop.bugs import BUGS
 from tests.faults.chaos.shop.checks import Checks
 from tests.faults.chaos.shop.client import Client
@@ -37,7 +37,8 @@ SERVER_PAUSE_SECONDS_MAX: Final = 40
 SETTLE_SECONDS: Final = 60
 """After the last fault, how long to wait for the next request to finish. It only detects hangs."""
 
-EXPECTED_ERRORS: Final = tuple(error.__name__ for error in (*OUTAGE_ERRORS, PassingError))
+UNHANDLED_REFUSAL: Final = f"Refused: {rentals.BUSY}"
+EXPECTED_ERRORS: Final = (*(error.__name__ for error in (*OUTAGE_ERRORS, PassingError)), UNHANDLED_REFUSAL)
 STOPS: Final = ("recovery_stopped", "consumer_failed", "consumer_stuck")
 CURSORS: Final = {ledger.CURSOR: None, shop.CURSOR: None, **read_models.STREAMS}
 """The stream of each cursor, if it has one."""
@@ -201,6 +202,7 @@ class Campaign:
             found = list(checks.violations())
             found += checks.answer_violations(answers, events)
             found += checks.ledger_violations(events, cursor, debits)
+            found += checks.rental_violations(events, is_final=is_final)
             found += self.client.event_violations(is_final=is_final)
             found += self.client.outages.violations(self._logged())
         return found
@@ -255,6 +257,7 @@ class Campaign:
         busy_blocks = sum(checks.was_consuming(event["process"], event["left_at"]) for event in blocks)
         actions = Counter(entries[0].request.action for entries in checks.deliveries.values())
         texts = Counter(each.text for each in self.client.expected)
+        refusals = sum(str(event.get("error")).startswith(UNHANDLED_REFUSAL) for event in logged)
         coverage = {
             "ledger's effects": checks.ledger_counts(),
             "timeouts": {"all": len(timeouts), "after an effect": sum(event["ran"] > 0 for event in timeouts)},
@@ -262,6 +265,7 @@ class Campaign:
             "ledger's declines": checks.decline_counts("ledger"),
             "trips' declines": checks.decline_counts("trip"),
             "trips": {"paid": actions["tickets"], "compensated": actions["apologize"]},
+            "rentals": checks.rental_counts() | {"refusals without a handler": refusals},
             "expenses": {"approved": texts["approved"], "expired": texts["expired"]},
             "shared keys": checks.payout_counts(),
         }

@@ -74,7 +74,10 @@ class Checks:
         actions = [key.partition("/")[2] for key in keys]
         if "undo" in actions:
             yield from self._verdict(f"{expectation.id}/{DEBIT}", "failed")
-        if not any(actions == path[: len(actions)] for path in expectation.paths):
+        # Without the old logs, a failover can reverse a rental's decision to give up, or its refusal.
+        may_change_path = expectation.kind == "rental" and expectation.is_rewound
+        is_on_a_path = any(actions == path[: len(actions)] for path in expectation.paths)
+        if not is_on_a_path and not may_change_path:
             yield f"{expectation.id} has taken the path {actions}"
         yield from self._receipts(expectation.receipts)
 
@@ -117,6 +120,21 @@ class Checks:
                 yield from self._receipts(result)
             elif result != positions[name] and not self._faults.lost_history(started_at, ended_at):
                 yield f"{name} was acknowledged at {result}, but is stored at {positions[name]}"
+
+    def rental_violations(self, events: list[Committed], *, is_final: bool) -> Iterator[str]:
+        """Check the rentals of which no failover can have lost a record."""
+        for expectation in self._client.expected:
+            if expectation.kind == "rental" and not expectation.is_rewound:
+                rental = self._client.rentals[expectation.id]
+                yield from rental.violations(self._attempts[expectation.id], events, is_final=is_final)
+
+    def rental_counts(self) -> dict[str, int]:
+        """Return how many rentals have been in each situation."""
+        counts: dict[str, int] = defaultdict(int)
+        for name, rental in self._client.rentals.items():
+            for situation, has_occurred in rental.situations(self._attempts[name]).items():
+                counts[situation] += has_occurred
+        return dict(counts)
 
     def _permanent_failures(self) -> Iterator[str]:
         """Check that only a fault makes anyone repeat a declined debit."""

@@ -21,8 +21,8 @@ from journal.errors import CompactedCursorError
 from journal.values import EffectRecord
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Provider
-from tests.faults.chaos.shop import bank, coupons, endpoints, ledger, notices, read_models, service, shop
-from tests.faults.chaos.shop.conditions import DEBIT, FIRST_DEBITS
+from tests.faults.chaos.shop import bank, coupons, endpoints, ledger, notices, read_models, rentals, service, shop
+from tests.faults.chaos.shop.conditions import DEBIT, FIRST_DEBITS, HOLD
 from tests.faults.chaos.shop.hosts import current_release
 from tests.faults.chaos.shop.operators import Operator
 from tests.faults.chaos.shop.outages import Outages
@@ -39,6 +39,8 @@ BUSY_STREAMS_MAX: Final = 2
 """While more streams of notices have a backlog, the ledger doesn't get new orders or outages."""
 BACKLOG_POLL_SECONDS: Final = 5
 """How often a postponed outage checks whether the ledger has caught up."""
+HOLD_POLL_SECONDS: Final = 0.1
+"""How often a cancellation checks whether its rental's hold has been sent."""
 TICK_DELAY_SECONDS: Final = 3
 """Long enough for a stream to have several timers at once."""
 ROLLED_BACK: Final = "rolled-back"
@@ -96,6 +98,7 @@ class Client:
         self, processes: Processes, site: ShopSite, provider: Provider, faults: Faults, rng: random.Random, load: float
     ) -> None:
         self.expected: list[Expectation] = []
+        self.rentals: dict[str, rentals.Rental] = {}
         self.rebuilds = 0
         self._found_before_rebuilds: list[str] = []
         self.lock = threading.Lock()
@@ -157,7 +160,7 @@ class Client:
 
     def _new_deck(self) -> list[Callable[[], None]]:
         deck = [self._order, self._order, self._expense, self._expense, self._bookings, self._trips]
-        deck += [self._invoice, self._transfers, self._transfers, self._coupons, self._refund]
+        deck += [self._invoice, self._transfers, self._transfers, self._coupons, self._refund, self._rentals]
         deck += [self._repetition, self._pause, self._check_and_rebuild]
         if not self._is_ledger_behind():
             deck.append(self._purchases)
@@ -214,6 +217,28 @@ class Client:
         paths = [["book", DEBIT, "tickets"], ["book", "undo", "apologize"]]
         for name in names:
             self._submit(Expectation(name, partial(self._append, name, shop.TripBooked(name)), paths))
+
+    def _rentals(self) -> None:
+        for outcome, ending in rentals.SCENARIOS:
+            name = self._new_name("rental")
+            rented = rentals.Rented(name, outcome, ending, is_idempotent=self._rng.random() < 0.7)
+            rental = self.rentals[name] = rentals.Rental(rented)
+            self._submit(Expectation(name, partial(self._rent, rented), rentals.PATHS))
+            if ending == "deadline":
+                rental.ended_at = time.time() + rentals.DEADLINE_SECONDS
+            elif ending == "cancellation":
+                self._cancel_once_sent(rental)
+
+    def _rent(self, rented: rentals.Rented) -> None:
+        self.journal.execute(rentals.rent, rented, key=rented.id)
+
+    def _cancel_once_sent(self, rental: rentals.Rental) -> None:
+        name = rental.rented.id
+        if not self._provider.attempts(f"{name}/{HOLD}"):
+            self._agenda.enter(HOLD_POLL_SECONDS, 0, self._cancel_once_sent, (rental,))
+            return
+        patiently(partial(self.journal.execute, rentals.cancel, name, key=f"cancel-{name}"))
+        rental.ended_at = time.time()
 
     def _invoice(self) -> None:
         """Send an event through the outbox, after another one whose transaction is rolled back."""

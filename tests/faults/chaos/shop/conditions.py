@@ -4,7 +4,7 @@ import itertools
 import random
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, cast
 
 from tests.faults.chaos.provider import Conditions, Outcome, Request
 
@@ -20,6 +20,8 @@ DEBIT: Final = "debit"
 """The action whose every repetition is declined, before the provider looks at the idempotency key."""
 FIRST_DEBITS: Final[tuple[Outcome, ...]] = ("reply lost", "request lost", "answered")
 """The outcomes of the first requests for debits, in turn."""
+HOLD: Final = "hold"
+"""The action whose requests have their outcome as their text."""
 
 
 class RandomConditions(Conditions):
@@ -39,6 +41,8 @@ class RandomConditions(Conditions):
     def outcome(self, request: Request, /) -> Outcome:
         if request.action == DEBIT:
             return self._decide_debit(request.key)
+        if request.action == HOLD:
+            return cast("Outcome", request.text)
         (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
         return outcome
 

@@ -15,7 +15,7 @@ from unittest import mock
 import journal
 from journal import Journal
 from journal._runtime.handle import import_postgres
-from tests.faults.chaos.shop import bank, coupons, ledger, notices, read_models, shop
+from tests.faults.chaos.shop import bank, coupons, ledger, notices, read_models, rentals, shop
 from tests.faults.chaos.shop.bugs import plant
 from tests.faults.chaos.shop.endpoints import Endpoints
 from tests.faults.chaos.shop.site import (
@@ -37,6 +37,8 @@ EVENTS: Final = (
     | shop.Billed
     | shop.TripBooked
     | shop.Decided
+    | rentals.Rented
+    | rentals.RentalChanged
     | ledger.Placed
     | bank.Moved
     | coupons.Redeemed
@@ -50,7 +52,7 @@ def open_journal(site: ShopSite) -> Journal:
         site.location,
         mirror=site.mirror,
         create=True,
-        state=[bank.BALANCES, shop.EXPENSES],
+        state=[bank.BALANCES, shop.EXPENSES, rentals.HAS_ENDED],
         events=EVENTS,
         tags=[coupons.BY_CODE],
         grace=GRACE,

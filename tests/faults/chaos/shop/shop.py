@@ -11,10 +11,10 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
-from journal import Committed, EffectFailedError, Intent, Journal, Reducer, Refused, Transaction
+from journal import Committed, EffectFailedError, Execute, Intent, Journal, Reducer, Refused, Transaction
 from tests.faults.chaos.provider import DeclinedError
-from tests.faults.chaos.shop import ledger
-from tests.faults.chaos.shop.conditions import DEBIT
+from tests.faults.chaos.shop import ledger, rentals
+from tests.faults.chaos.shop.conditions import DEBIT, HOLD
 from tests.faults.chaos.shop.site import PassingError, ShopSite
 
 CURSOR: Final = "shop"
@@ -68,7 +68,7 @@ class Shop:
         self._site = site
         self._journal = journal
 
-    def intents(self, event: Committed) -> Iterable[Intent]:
+    def intents(self, event: Committed) -> Iterable[Intent | Execute]:
         match event.data:
             case Ordered(name):
                 return self._fulfil(name)
@@ -78,6 +78,8 @@ class Shop:
                 return [self._intent(name, "announce", decision)]
             case TripBooked(name):
                 return self._book_trip(name)
+            case rentals.Rented() as rented:
+                return self._rent(rented)
             case ledger.Placed(name):
                 lets_ledger_go_first = self._site.is_long and name.endswith("-1")  # One order of each pair.
                 if lets_ledger_go_first:
@@ -112,6 +114,28 @@ class Shop:
         yield self._intent(name, "undo", self._journal.result(f"{name}/book"))
         _fail_sometimes()
         yield self._intent(name, "apologize")
+
+    def _rent(self, rented: rentals.Rented) -> Iterator[Intent | Execute]:
+        name = rented.id
+
+        def regret(error: EffectFailedError) -> list[Intent]:
+            return [self._intent(name, "regret", str(error.error_type))]
+
+        def repay(_error: Refused) -> list[Intent | Execute]:
+            return [Execute(rentals.close, name, name="close"), self._intent(name, "repay")]
+
+        yield self._intent(
+            name,
+            HOLD,
+            rented.outcome,
+            idempotent="forever" if rented.is_idempotent else False,
+            give_up_if=lambda: self._journal.load(name).state,
+            give_up_after=rented.patience,
+            on_permanent_failure=regret,
+        )
+        yield Execute(rentals.confirm, name, name="confirm", on_refused=repay)
+        _fail_sometimes()
+        yield self._intent(name, "ship")
 
     def _intent(self, name: str, action: str, text: str = "", **options: Any) -> Intent:
         key = f"{name}/{action}"

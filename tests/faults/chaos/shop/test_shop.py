@@ -26,6 +26,7 @@ def test_service_survives_chaos_on_lmdb(supervisor: Supervisor) -> None:
         campaign.inject_faults(3)
         assert campaign.finish() == []
         assert campaign.coverage()["trips"]["compensated"] > 0
+        assert campaign.coverage()["rentals"]["out of time"] > 0
 
 
 def test_service_survives_chaos_on_postgres(postgres_supervisor: Supervisor) -> None:
@@ -33,6 +34,7 @@ def test_service_survives_chaos_on_postgres(postgres_supervisor: Supervisor) -> 
         campaign.inject_faults(3)
         assert campaign.finish() == []
         assert campaign.coverage()["trips"]["compensated"] > 0
+        assert campaign.coverage()["rentals"]["out of time"] > 0
 
 
 def test_notices_survive_the_kill_of_a_consumer_that_reads_on(
