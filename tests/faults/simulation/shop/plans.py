@@ -28,8 +28,8 @@ class Step(NamedTuple):
 
 
 Plan = tuple[Step, ...]
-Key = tuple[str, str, str]
-"""A stream, the ID of an event and the name of a step."""
+Key = tuple[str, int, str, str]
+"""The `effect_key` of a step: a stream, its epoch, the ID of an event and the name of the step."""
 
 _SECOND_CARD: Final = (
     Step("second card", undo=(Step("suspend"),), is_charge=True, can_run_out_of_time=True),

@@ -109,14 +109,14 @@ class Sagas:
         return in_thread if isinstance(call.runner, Thread) else in_task
 
     def _provider(self, event: Committed[str], step: Step) -> StepProvider:
-        key = (event.stream, event.op_id, step.name)
+        key = _key_of(event, step.name)
         if key not in self.providers:
             self.providers[key] = StepProvider(self._sim, key, step)
             self._sim.providers[key] = self.providers[key]
         return self.providers[key]
 
     def _command(self, event: Committed[str], step: Step) -> StepCommand:
-        key = (event.stream, event.op_id, step.name)
+        key = _key_of(event, step.name)
         if key not in self.commands:
             self.commands[key] = StepCommand(self._sim, key, step)
         return self.commands[key]
@@ -218,17 +218,17 @@ class Sagas:
             sim.coverage[UNCERTAIN_GIVE_UPS] += 1
             return
         if cause == "Unwanted" and not provider.gave_up:
-            _, op_id, _ = provider.key
+            _, _, op_id, _ = provider.key
             is_cancelled = any(event.data == f"cancelled {op_id}" for event in sim.events())
             sim.coverage[CANCELLED if is_cancelled else LAPSED] += 1
         provider.give_up(cause, is_in_doubt=entry.may_have_happened)
 
     def check_command(self, stream: str, data: str, op_id: str) -> None:
         """Check the event of a step's command, which has just been committed."""
-        command = self.commands[stream, subject_of(data), kind_of(data)]
-        command.store(op_id)
         for event in self._sim.events():
-            if (event.stream, event.op_id) == command.key[:2]:
+            if (event.stream, event.op_id) == (stream, subject_of(data)):
+                command = self.commands[_key_of(event, kind_of(data))]
+                command.store(op_id)
                 self._check_turn(event, command)
 
     def note_restore(self) -> None:
@@ -281,7 +281,7 @@ class Sagas:
         sim = self._sim
         expected = {record.key: 1 for record in self._path(event)}
         happened = self._count_happened(event)
-        names = {name for _, _, name in happened}
+        names = {name for *_, name in happened}
         sim.check(not names >= {"ship", "refund"}, "order was both shipped and refunded", happened)
         sim.check(happened == expected, "saga neither finished nor was compensated", happened, expected)
         for key in expected:
@@ -295,10 +295,10 @@ class Sagas:
         """Return how often each step of an event has happened, apart from those that were given up in doubt."""
         counts: dict[Key, int] = {}
         for key, provider in self.providers.items():
-            if key[:2] == (event.stream, event.op_id) and not provider.is_in_doubt:
+            if key == _key_of(event, key[-1]) and not provider.is_in_doubt:
                 counts[key] = len(provider.deliveries)
         for key, command in self.commands.items():
-            if key[:2] == (event.stream, event.op_id):
+            if key == _key_of(event, key[-1]):
                 counts[key] = command.count_stored()
         return {key: count for key, count in counts.items() if count}
 
@@ -310,6 +310,10 @@ class Sagas:
             if history and provider.gave_up and provider.step.undo is None:
                 count += provider.gave_up == "GivenUp" or history[-1].may_have_happened
         return count
+
+
+def _key_of(event: Committed[str], name: str) -> Key:
+    return event.stream, event.epoch, event.op_id, name
 
 
 def _is_handled(entry: StoredEffectEvent) -> bool:

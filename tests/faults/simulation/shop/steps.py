@@ -203,7 +203,7 @@ class StepCommand:
     @property
     def event(self) -> str:
         """The event that the command appends."""
-        _, op_id, name = self.key
+        _, _, op_id, name = self.key
         return f"{name} {op_id}"
 
     def linger(self) -> None:
@@ -211,7 +211,8 @@ class StepCommand:
         sim = self._sim
         sim.coverage[RACES] += self._running > 0
         if sim.has_faults and not current_call.get().process.is_killed and sim.chance(0.3):
-            Context().run(sim.race, *self.key[:2])  # A task would otherwise count as part of this command.
+            stream, _, op_id, _ = self.key
+            Context().run(sim.race, stream, op_id)  # A task would otherwise count as part of this command.
         self._running += 1
         try:
             pause(sim.random.randrange(COMMAND_STEPS_MAX) if sim.has_faults else 0)
@@ -244,10 +245,10 @@ class StepCommand:
         return sum(event.data == self.event for event in self._sim.events())
 
 
-def perform_step(tx: Transaction, stream: str, op_id: str, name: str) -> None:
+def perform_step(tx: Transaction, stream: str, epoch: int, op_id: str, name: str) -> None:
     """Run the command of a step."""
     sim: Any = current_call.get().process.sim
-    command = sim.sagas.commands[stream, op_id, name]
+    command = sim.sagas.commands[stream, epoch, op_id, name]
     order = tx.load(stream)
     sim.may_raise()
     command.linger()
