@@ -13,6 +13,7 @@ import msgspec
 
 from journal._codec.keys import decode_key, encode_key
 from journal._format.records import COMMAND_KEY_PART, ERASED, StepRecord
+from journal._format.tables import LOGGED_ENDINGS
 from journal._store import digest
 from journal.errors import StoredKey
 
@@ -27,6 +28,17 @@ class CommandEnding(msgspec.Struct, frozen=True, omit_defaults=True):
     module: str
     consumer: str = ""
     refusal: str | None = None
+
+
+class LoggedEnding(msgspec.Struct, frozen=True):
+    """An ending that the old logs show, and that a restore has lost. `key` is the text of its step's key."""
+
+    key: str
+
+    @property
+    def row_key(self) -> bytes:
+        """The key of the row that a confirmation stores for it."""
+        return LOGGED_ENDINGS + digest(self.key.encode(errors="replace"))
 
 
 def decode(step: StepRecord) -> CommandEnding | None:

@@ -20,9 +20,9 @@ from journal._store import Receipt
 from journal._support.sizes import TEXT_CHARS_MAX
 from journal.errors import EffectConflictError
 
-GAVE_UP_FOR_OTHER: Final = (
-    "it gave up for another event, whose reasons may not apply to this one. "
-    "Give this event's effect a key of its own, or skip this event"
+_GAVE_UP_BEFORE_RESTORE: Final = (
+    "the old logs show that it gave up, and its key doesn't tell whether that was for this event. If it was, skip this "
+    "event, and finish any compensation by hand. Otherwise, give this event's effect a key of its own"
 )
 
 
@@ -34,7 +34,7 @@ def check_lost_give_up(call: EffectCall) -> None:
     identity = (call.event.stream, call.event.epoch, call.event.op_id)
     has_own_key = isinstance(call.key, tuple) and call.key[: len(identity)] == identity
     if not has_own_key and call.logged.gave_up_for != call.event_position:
-        raise EffectConflictError(call.key, GAVE_UP_FOR_OTHER)
+        raise EffectConflictError(call.key, _GAVE_UP_BEFORE_RESTORE)
 
 
 def find_cause(progress: Progress, state: State | None) -> Steps[GiveUpCause | None]:

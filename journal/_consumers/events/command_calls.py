@@ -15,11 +15,10 @@ from typing import Final, Literal
 import msgspec
 
 from journal import _store, errors
-from journal._codec.keys import check_name, encode_key
+from journal._codec.keys import check_name, encode_key, encoded_key_text
 from journal._commands import endings, execution
 from journal._core import requests
 from journal._core.validation import check_function
-from journal._effects.after_restore import changes
 from journal._effects.steps import step_row_keys
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, RestoredRow, StepRecord
 from journal._log.hooks import Hooks
@@ -218,11 +217,11 @@ class ConsumerCommand:
 
     def _read_logged_ending(self, reader: _store.Reader) -> Literal["refused", "succeeded"] | None:
         """Return how the old logs show the command to have ended, if a restore has lost that."""
-        if changes.is_logged(reader, self._ending(self._refusal_key)):
+        logged = [endings.LoggedEnding(encoded_key_text(key)) for key in (self._refusal_key, self.encoded_key)]
+        refusal, success = reader.get([each.row_key for each in logged])
+        if refusal:
             return "refused"
-        if changes.is_logged(reader, self._ending(self.encoded_key)):
-            return "succeeded"
-        return None
+        return "succeeded" if success else None
 
     def _failed(self, error: BaseException) -> EffectEnding:
         if isinstance(error, Exception):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal._effects import giving_up, ledger
+from journal._effects import ledger
 from journal._effects.calls import EffectCall
 from journal._format.records import StoredEffectEvent
 from journal.errors import EffectConflictError
@@ -27,6 +27,10 @@ _CANNOT_COMPENSATE: Final = (
     "an on_permanent_failure needs it, but it has already failed permanently for another caller. "
     "Finish the compensation by hand and skip this event, or change the handler"
 )
+_GAVE_UP_FOR_OTHER: Final = (
+    "it gave up for another event, whose reasons may not apply to this one. "
+    "Give this event's effect a key of its own, or skip this event"
+)
 
 
 def ending_of(call: EffectCall, state: ledger.State) -> EffectEnding:
@@ -43,7 +47,7 @@ def ending_of(call: EffectCall, state: ledger.State) -> EffectEnding:
 def _find_conflict(call: EffectCall, entry: StoredEffectEvent) -> str | None:
     # Following the record would silently drop this event. Running the effect would let a replay continue the other one.
     if entry.gave_up and entry.event_position != call.event_position:
-        return giving_up.GAVE_UP_FOR_OTHER
+        return _GAVE_UP_FOR_OTHER
     is_handled = ledger.is_handled(entry)
     if _is_own(call, entry):
         return _LACKS_HANDLER if is_handled and not call.has_handler else None

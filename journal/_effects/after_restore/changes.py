@@ -156,12 +156,6 @@ def _not_allowed(restore: RestoredRow, event_position: int, found: list[Change])
     return [kind for kind in found if kind not in allowed]
 
 
-def is_logged(reader: _store.Reader, step: StepRecord) -> bool:
-    """Return whether the old logs show that a step with this key was lost, whatever its `request` was."""
-    secret = _store.read_value(reader, _store.LOG_SECRET_KEY, bytes)
-    return secret is not None and _compare(reader, digest_of(secret, step)) is not None
-
-
 def _compare(reader: _store.Reader, digest: str | None) -> _Match:
     """Compare a digest with the logged one for its ID. Return `None` if the logs lack that ID."""
     logged = None if digest is None else _store.read_value(reader, _row_key(digest), str)

@@ -500,12 +500,14 @@ def test_lost_success_waits_for_the_confirmation_and_gets_the_same_ids(restored:
     assert [event.op_id for event in restored.j.read("stock")] == [original.op_id]
 
 
-def test_lost_refusal_is_stored_again_without_asking_the_command(restored: RestoredShop) -> None:
+@pytest.mark.parametrize("digest_field", ["content_digest", "masked"])
+def test_lost_refusal_is_stored_again_without_asking_the_command(restored: RestoredShop, digest_field: str) -> None:
     apology = Execute(note, "log", "sorry", name="apologize")
     command = Execute(reserve, "order-1", name="reserve", on_refused=lambda _: [apology])
     restored.back_up()
     restored.set_stock("sold out")
     restored.run(command)
+    restored.log.write_text(restored.log.read_text().replace("content_digest", digest_field))
     restored.restore()
     restored.confirm()
 
