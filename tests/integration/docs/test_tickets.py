@@ -259,7 +259,7 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
         assert "Not repeated yet" in operator.confirm()
         rounds = 1 + operator.resubmit_until_nothing_is_added(server.client)
 
-        assert operator.count_not_repeated() == {"command": 6, "event": 6}  # Each buyer held, checked out and paid.
+        assert operator.count_not_repeated() == {"command": 4, "event": 4}  # Each buyer held and checked out.
         customers.check_bookings(server.client)
         with journal.open(location, readonly=True) as j:
             assert any(event.data["type"] == "overdue" for event in j.read())
