@@ -64,7 +64,9 @@ class EventLog:
         self.secret: bytes | None = None  # Without it, the lines have no `content_digest`.
 
     def emit(self, level: str, event: str, **fields: Any) -> None:
-        """Log an event, omitting fields that are `None`."""
+        """Log an event, omitting fields that are `None`. A `content_digest` may be given as the step that it is of."""
+        if isinstance(step := fields.get("content_digest"), StepRecord):
+            fields["content_digest"] = None if self.secret is None else digest_of(self.secret, step)
         self._write(level, event, {"journal_id": self._journal_id}, fields)
 
     def _write(self, level: str, event: str, line: dict[str, Any], fields: Mapping[str, Any]) -> None:

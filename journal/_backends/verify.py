@@ -22,6 +22,8 @@ from journal._format.chain import first_link, follows
 from journal._format.tables import (
     DEFERRED_EVENTS,
     FAILED_EVENTS,
+    HOLDS,
+    LOST_WORK,
     RESOLVED_EVENTS,
     STREAM_RECORDS,
     TAG_COMPLETE,
@@ -63,6 +65,8 @@ _ROW_TYPES: Final[dict[bytes, Any]] = {
     _store.CURSORS: records.CursorRow,
     _store.CURSOR_ACTIONS: records.ActionRow,
     _store.SNAPSHOTS: records.SnapshotRow,
+    HOLDS: records.HoldRow,
+    LOST_WORK: records.LostRow,
     _store.DELETIONS: records.DeletionRow,
     FAILED_EVENTS: records.FailedRow,
     TAG_COMPLETE: records.RequiredTags,
@@ -72,7 +76,7 @@ _ROW_TYPES: Final[dict[bytes, Any]] = {
     TIMER_LISTS: list[records.TimerRow],
 }
 """The type of a row's value, by its key, by its table, or by one of `_ROW_PREFIXES`."""
-_ROW_PREFIXES: Final = (_store.LOGGED_EFFECTS, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
+_ROW_PREFIXES: Final = (_store.LOGGED_EFFECTS, HOLDS, LOST_WORK, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
 
 
 class Verifier(ABC):

@@ -51,6 +51,8 @@ def _find_cause(call: EffectCall, state: State | None) -> Steps[GiveUpCause | No
         was_sent = call.logged.may_have_happened
         if was_sent and call.lost_since:
             return None
+    if call.is_held:  # Its stream may still lack the request that keeps it wanted, and giving up can't be taken back.
+        return None
     # The condition comes first, so that a handler can always tell a cancellation from a provider that is down.
     if call.is_unwanted is not None and (yield from call.is_unwanted()):
         return UNWANTED

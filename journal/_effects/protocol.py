@@ -39,7 +39,6 @@ from journal._store import (
 from journal.errors import (
     EffectConflictError,
     EffectInFlightError,
-    EffectUnresolvedError,
     JournalBusyError,
     NotPerformed,
 )
@@ -182,8 +181,8 @@ def _decide(
         raise changes.error_for(call, review.changed)
     if would_reach_provider:
         giving_up.check_lost_give_up(call)
-    if review.awaits_confirmation and would_reach_provider:
-        yield from _raise_unconfirmed_restore(call, progress.last_seen)
+    if review.must_wait and would_reach_provider:
+        yield from lost_attempts.raise_waiting(call, progress.last_seen)
     return verdict, state, owner, review.suspicion
 
 
@@ -219,12 +218,6 @@ def _check_retry(call: EffectCall, state: State) -> Steps[None]:
         is_allowed = yield Callback(is_allowed, (record_of(state),))
     if not is_allowed or ledger.is_permanent(state.record):
         raise ledger.failed_error(call.key, state)
-
-
-def _raise_unconfirmed_restore(call: EffectCall, state: State | None) -> Steps[None]:
-    position = state.position if state else None
-    yield Log("warning", "effect_unresolved", {"key": call.key, "position": position, "reason": "restored"})
-    raise EffectUnresolvedError(call.key, "restored", record_of(state))
 
 
 def _reuse(call: EffectCall, state: State) -> Steps[State]:

@@ -17,13 +17,13 @@ import msgspec
 from journal import _store, errors
 from journal._codec.keys import check_name, encode_key, encoded_key_text
 from journal._commands import endings, execution
-from journal._core import requests
+from journal._core import holds, requests
 from journal._core.validation import check_function
 from journal._effects.steps import step_row_keys
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, RestoredRow, StepRecord
 from journal._log.hooks import Hooks
 from journal._log.metadata import trace_ids
-from journal._support.marks import UNHANDLED_REFUSAL, add_mark
+from journal._support.marks import HELD_BY_RESTORE, UNHANDLED_REFUSAL, add_mark, has_mark
 from journal._support.redaction import error_text, split_error
 from journal._support.sizes import OP_ID_BYTES_MAX
 from journal.values import Committed
@@ -43,6 +43,7 @@ class ConsumerCommand:
     """
 
     is_accepted = False
+    is_held = False
     handler_name = "on_refused"
 
     def __init__(
@@ -150,18 +151,27 @@ class ConsumerCommand:
         logged = None
         if self._restore_row is not None:
             if not _store.decode_row(self._restore_row, RestoredRow).confirmed_at:
-                return EffectEnding("unresolved", error=errors.EffectUnresolvedError(self.intent.key, "restored"))
+                return self._waiting_for_restore()
             logged = yield from requests.Read(self._read_logged_ending)
+            is_held = partial(holds.is_held, stream=self._event.stream, consumer=self._consumer)
+            self.is_held = yield from requests.Read(is_held)
+        if self.is_held and logged is None:  # For example, an operator may have dismissed the event.
+            return self._waiting_for_restore()
         if logged == "refused":  # Its handler may have refunded the order, whatever the command would say now.
             yield from self._store_refusal(_LOST_REASON)
             return None
 
         self._call.guards = self._guards()
         self._call.ending = self._ending(self.encoded_key)
+        self._call.was_lost = logged == "succeeded"
         try:
             yield from self._call.settle()
         except errors.Refused as refusal:
             return (yield from self._after_refusal(refusal, has_succeeded_before=logged == "succeeded"))
+        except errors.JournalBusyError as error:
+            if not has_mark(error, HELD_BY_RESTORE):
+                raise
+            return self._failed(error)
         except requests.CallbackError as wrapper:
             if isinstance(wrapper.error, Exception) and requests.is_outage(self._ctx, wrapper.error):
                 raise wrapper.error from None
@@ -169,6 +179,9 @@ class ConsumerCommand:
         except (errors.SequenceConflictError, errors.IdentityConflictError, errors.EffectPrunedError) as error:
             return self._failed(error)
         return EffectEnding("ran")
+
+    def _waiting_for_restore(self) -> EffectEnding:
+        return EffectEnding("unresolved", error=errors.EffectUnresolvedError(self.intent.key, "restored"))
 
     def _after_refusal(
         self, refusal: errors.Refused, *, has_succeeded_before: bool

@@ -41,6 +41,11 @@ class ConsumerEffect(msgspec.Struct):
     is_accepted: bool = False
     handler_name: ClassVar[str] = "on_permanent_failure"
 
+    @property
+    def is_held(self) -> bool:
+        """Whether a restore held its stream or its consumer when it was last tried."""
+        return self.progress.call.is_held
+
     def repeats(self, first: object) -> bool:
         return isinstance(first, ConsumerEffect) and self.progress.call.request in (None, first.progress.call.request)
 

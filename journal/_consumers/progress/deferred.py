@@ -4,7 +4,7 @@ A consumer with several workers sets `CursorRow.read_through`, and commits rows 
 
     DEFERRED_EVENTS  an event that has not settled. Any other one up to `read_through` has.
     FAILED_EVENTS    the count, the cause and the delay of an event that has failed
-    RESOLVED_EVENTS  an event whose effect was resolved. `resolve` writes it, and the consumer deletes it.
+    RESOLVED_EVENTS  an event to retry at once, after a resolution or a release. The consumer deletes the row.
 
 The rows name no group, because `ordered_by` can change. The consumer computes the groups again when it starts.
 A rewind and `save_cursor` drop `read_through`. The rows are then *void*, and all events after the cursor are read

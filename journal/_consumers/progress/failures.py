@@ -10,7 +10,7 @@ from journal._codec.keys import encode_key
 from journal._core.requests import Context, Log
 from journal._format.records import ConsumerFailure, CursorRow
 from journal._store import TIME_MAX
-from journal._support.marks import CHANGED, UNHANDLED_REFUSAL, has_mark
+from journal._support.marks import CHANGED, HELD_BY_RESTORE, UNHANDLED_REFUSAL, has_mark
 from journal._support.redaction import error_text, traceback_text
 from journal.errors import EffectFailedError, EffectUnresolvedError, JournalError, RetryAfter
 from recovery import Stop
@@ -21,7 +21,7 @@ NEEDS_OUTCOME: Final = "needs-outcome"
 NEEDS_HANDLER: Final = "needs-handler"
 """The stored reason of a stop at a refused `Execute` without `on_refused`. The error can be of any subclass."""
 _WAITS: Final = ("too-early", "restored", "owner-silent")
-"""The reasons of an effect that waits for a grace period, for the confirmation of a restore, or for another process."""
+"""The reasons of an effect that waits for a grace period, for a restore, or for another process."""
 
 
 class StuckError(ValueError):
@@ -86,17 +86,17 @@ def next_failure(
 ) -> tuple[ConsumerFailure, float]:
     """Return what to store for another failure of one event, and the seconds until the retry."""
     previous = previous or ConsumerFailure(0, is_stuck=False)
-    has_wait_ended = previous.reason == "restored" and not awaits_confirmation(cause)
+    has_wait_ended = previous.reason == "restored" and not waits_for_restore(cause)
     count = 1 if has_wait_ended else previous.count + 1  # The rounds of that wait only lengthen its delays.
     grace_ends_at = end_of_grace(cause)
-    is_waiting = awaits_confirmation(cause) or grace_ends_at is not None
+    is_waiting = waits_for_restore(cause) or grace_ends_at is not None
     is_exhausted = not is_waiting and not retry.allows(count)
     is_stuck = previous.is_stuck or isinstance(cause, StuckError) or is_exhausted
     error = error_of(cause)
     if error is not None and has_mark(error, CHANGED):  # Only an operator can help, and no record has this error.
         failure = ConsumerFailure(count, is_stuck=True, error=error_text(error, ctx.redact), reason="changed")
     elif isinstance(cause, Stop) and cause.key is not None:
-        reason: str = "restored" if awaits_confirmation(cause) else cause.reason
+        reason: str = "restored" if waits_for_restore(cause) else cause.reason
         if _unresolved_reason(cause) == "uncertain":
             reason = NEEDS_OUTCOME
         failure = ConsumerFailure(count, is_stuck, key=encode_key(cause.key), reason=reason)
@@ -104,6 +104,8 @@ def next_failure(
         failure = ConsumerFailure(count, is_stuck, error=None if error is None else error_text(error, ctx.redact))
         if error is not None and has_mark(error, UNHANDLED_REFUSAL):
             failure = replace(failure, reason=NEEDS_HANDLER)
+        elif is_refused_by_hold(cause):
+            failure = replace(failure, reason="restored")
     delay = retry.delay(count, ctx.random())
     if grace_ends_at is not None:  # Earlier rounds are still useful, because they find a request that arrives late.
         delay = min(delay, max(0, grace_ends_at - ctx.now()) / 1e9)
@@ -113,9 +115,15 @@ def next_failure(
     return failure, delay
 
 
-def awaits_confirmation(cause: Stop | Exception) -> bool:
-    """Return whether a round has stopped because a restore is not confirmed yet."""
-    return _unresolved_reason(cause) == "restored"
+def waits_for_restore(cause: Stop | Exception) -> bool:
+    """Return whether a round has stopped because a restore is unconfirmed, or holds a stream that it needs."""
+    return _unresolved_reason(cause) == "restored" or is_refused_by_hold(cause)
+
+
+def is_refused_by_hold(cause: Stop | Exception) -> bool:
+    """Return whether a round has stopped because it would have written to a stream that a restore holds."""
+    error = error_of(cause)
+    return error is not None and has_mark(error, HELD_BY_RESTORE)
 
 
 def error_of(cause: Stop | Exception) -> BaseException | None:

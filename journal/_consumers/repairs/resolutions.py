@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 
 from msgspec.structs import replace
@@ -16,11 +17,12 @@ from journal import _store
 from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
+from journal._core.requests import Context, Read, Steps
 from journal._effects import ledger
 from journal._format import records
 from journal._format.records import ActionRow, CursorRow, OperationRecord, StoredEffectEvent
 from journal._format.tables import RESOLVED_EVENTS
-from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_row
+from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_cursors, read_row
 from journal._log.metadata import decode_metadata
 from journal._log.reading import records_at
 from journal._log.streams import read_epochs
@@ -87,6 +89,36 @@ def tell_consumer(
     number = cursor_actions.read_index(reader, name, indexes).count
     rows.append((cursor_actions.action_key(name, number), _store.encode(action)))
     return _store.Write(rows=rows, answer=action)
+
+
+def wake_held_events(ctx: Context) -> Steps[None]:
+    """End the backoff of the events that have waited for a restore, because their streams may have been released."""
+    for saved in (yield from Read(read_cursors, is_long=True)):
+        positions = yield from Read(partial(_find_held_events, saved.name), is_long=True)
+        for start in range(0, len(positions), _store.PAGE_RECORDS):
+            page = positions[start : start + _store.PAGE_RECORDS]
+            yield _store.Decision(partial(_waking, saved.name, page, ctx.now()))
+
+
+def _find_held_events(name: str, reader: _store.Reader) -> list[int]:
+    """Return the positions of a consumer's events that wait for a restore. For a single worker, that is only a 0."""
+    row = read_row(reader, name)
+    if row is None:
+        return []
+    failures = {position: failed.failure for position, failed in deferred.read_failures(reader, name, row)}
+    if row.failure is not None:
+        failures[0] = row.failure
+    return [position for position, failure in failures.items() if failure.reason == "restored"]
+
+
+def _waking(name: str, positions: list[int], now: int, reader: _store.Reader, _: object) -> _store.Write:
+    row = read_row(reader, name)
+    if row is None:
+        return _store.Write()
+    woken = replace(row, revision=next_revision(row, now), active_at=min(row.active_at, now))
+    rows = [(cursor_key(name), _store.encode(woken))]
+    rows += [(deferred.row_key(RESOLVED_EVENTS, name, position), b"") for position in positions if position]
+    return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
 
 
 def _action_for_resolution(

@@ -1,0 +1,130 @@
+"""Finds the changes to streams and consumers that the old logs show, and that a restore has lost."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from journal import _store
+from journal._audit.log_reader import Line
+from journal._consumers.repairs.cursor_actions import read_actions
+from journal._effects.steps import command_event_id
+from journal._format.records import LostRow
+from journal._log import cursors
+from journal._restore import lost_work
+from journal._restore.log_coverage import LostPositions
+
+
+class LossFinder:
+    """Collects the losses in log lines. They are kept in a temporary SQLite `database`, to bound the memory."""
+
+    def __init__(self, store: _store.Store, database: Any) -> None:
+        self._store = store
+        self._database = database
+        self._lost = LostPositions(store)
+        self._stored_actions = cache(self._read_stored_actions)
+        self._last_states: dict[str, LostRow] = {}  # by consumer, its last pause or resume
+        database.execute("CREATE TABLE losses (suffix PRIMARY KEY, row)")
+
+    def passing(self, lines: Iterable[Line]) -> Iterator[Line]:
+        """Yield the lines, and note the losses that they show."""
+        for line in lines:
+            if loss := self._loss_in(line):
+                self._add(loss)
+            yield line
+        for last in self._last_states.values():
+            if last.kind == "pause" and self._is_action_lost(last):
+                self._add(last)
+
+    def losses_to_hold(self) -> Iterator[LostRow]:
+        """Yield the losses of each stream or consumer that still lacks something, oldest first.
+
+        The others are left out, so that passing the same logs again doesn't hold them even for a moment.
+        """
+        states = lost_work.with_states(self._store, self._unreleased())
+        lacking = {lost_work.holder_of(loss) for loss, state in states if state != "back"}
+        return (loss for loss in self._unreleased() if lost_work.holder_of(loss) in lacking)
+
+    def _unreleased(self) -> Iterator[LostRow]:
+        rows = self._database.execute("SELECT row FROM losses ORDER BY suffix")
+        return lost_work.unreleased(self._store, (msgspec.msgpack.decode(row, type=LostRow) for (row,) in rows))
+
+    def _add(self, loss: LostRow) -> None:
+        values = [lost_work.key_suffix(loss), _store.encode(loss)]
+        self._database.execute("INSERT OR IGNORE INTO losses VALUES (?, ?)", values)
+
+    def _loss_in(self, line: Line) -> LostRow | None:
+        event = line.fields["event"]
+        if event == "cursor_action":
+            return self._lost_cursor_action(line)
+        if event in ("operator_action", "outbox_refused"):
+            return self._lost_decision(line)
+        if line.position not in self._lost:
+            return None
+        if event == "operation_committed":
+            return _loss(line, lost_work.TIMER_EVENT if line.text("via") == "timer" else lost_work.EVENT)
+        if event == "timers_changed":
+            # A command is recognized by the ID of its first event, even if it has none.
+            op_id = command_event_id(line.text("op_id"), 1)
+            return msgspec.structs.replace(_loss(line, lost_work.TIMER_COMMAND), op_id=op_id)
+        return _loss(line, "reset") if event == "stream_reset" else None
+
+    def _lost_decision(self, line: Line) -> LostRow | None:
+        """Return the loss of a change that appends no record. Its line has the journal's head at that time."""
+        if not self._lost.may_lack_action(line.position):
+            return None
+        match line.fields:
+            case {"event": "outbox_refused"}:
+                return _loss(line, "outbox refusal")
+            case {"action": "cancel_timer"}:
+                return _loss(line, "timer cancellation")
+            case {"action": "erase", "stream": _}:
+                return _loss(line, "erasure")
+            case {"action": "erase"}:  # The line doesn't name the effect's stream, so its key stands in for one.
+                return LostRow(line.text("key"), "erasure of an effect", line.position)
+        return None
+
+    def _lost_cursor_action(self, line: Line) -> LostRow | None:
+        action, consumer = line.text("action"), line.text("consumer")
+        loss = msgspec.structs.replace(_loss(line, action), consumer=consumer, action_at=line.integer("action_at"))
+        match action:
+            case "skip" | "dismiss" | "retry" if loss.name:  # Without a stream, a retry has only ended a delay.
+                return loss if self._is_action_lost(loss) else None
+            case "move" | "delete":
+                loss = _on_consumer(loss)
+                return loss if self._is_action_lost(loss) else None
+            case "pause" | "resume":  # Only the last of these counts, and the files can be in any order.
+                previous = self._last_states.get(consumer)
+                if previous is None or loss.action_at >= previous.action_at:
+                    self._last_states[consumer] = _on_consumer(loss)
+        return None
+
+    def _is_action_lost(self, loss: LostRow) -> bool:
+        stored = self._stored_actions(loss.consumer)
+        return stored is not None and (loss.kind, loss.action_at) not in stored
+
+    def _read_stored_actions(self, consumer: str) -> set[tuple[str, int]] | None:
+        """Return the name and the time of each action on a consumer, or `None` if it is a read model."""
+        row = cursors.read_row(self._store, consumer)
+        if row is not None and row.kind in cursors.READ_MODEL_KINDS:
+            return None
+        return {(each.action, each.at) for each in read_actions(self._store, consumer)}
+
+
+def _loss(line: Line, kind: str) -> LostRow:
+    return LostRow(
+        line.text("stream"),
+        kind,
+        max(line.position, 0),
+        op_id=line.text("op_id"),
+        sequence=line.integer("sequence"),
+        digest=line.text("content_digest"),
+    )
+
+
+def _on_consumer(loss: LostRow) -> LostRow:
+    """Return an action as one that holds its consumer. The application may have bound a `stream` to its line."""
+    return msgspec.structs.replace(loss, name=loss.consumer, subject="consumer", op_id="")

@@ -1,0 +1,83 @@
+"""`journal store release`, and the list of what the held streams lack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Annotated
+
+import typer
+
+from journal.cli import change_options, common
+
+Loss = dict[str, str | int]
+"""A result of `lost_work.describe_lacking`."""
+
+
+def release(
+    path: common.JournalPath,
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[STREAM]", help="Release these streams, whatever they lack.", show_default=False),
+    ] = None,
+    *,
+    consumers: Annotated[
+        list[str] | None,
+        typer.Option("--consumer", metavar="NAME", help="Release this consumer. May be repeated."),
+    ] = None,
+    give_up: Annotated[
+        bool,
+        typer.Option(
+            "--give-up",
+            help="Release every stream that lacks only requests. Its effects and timers then run even if one of those "
+            "requests had cancelled them.",
+        ),
+    ] = False,
+    reason: change_options.Reason,
+    actor: change_options.Actor = "",
+    log: change_options.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Release streams that are held after a restore.
+
+    Without a name, this releases each stream whose lost requests are all back with their original IDs, order and
+    content. `journal status --full` lists what is still lost. You can run the command as often as you like, and the
+    restore ends when nothing is held.
+
+    A stream that has lost an operator's decision, or received other events before the confirmation, is only released by
+    its name. Repeat that decision or check those events first.
+
+    It's an error to name a stream or a consumer that isn't held, and nothing is released then. This command is
+    provisional.
+    """
+    with change_options.open_admin(path, log) as admin:
+        if give_up:
+            change_options.confirm("Work that a lost request had cancelled will run. Give up the lost requests?")
+        released = admin.release(names or (), consumers=consumers or (), give_up=give_up, actor=actor, reason=reason)
+    text = f"released {released.count:,}. {describe_holds(released.still_held, path)}"
+    common.print_report(text, as_json, released=released.count, held_streams=released.still_held)
+
+
+def describe_holds(count: int, path: str) -> str:
+    """Return a sentence on how many streams and consumers are held, and what to do next."""
+    status = f"journal status {common.shell_location(path)}"
+    if count:
+        return f"Still held: {count:,}. `{status} --full` lists what they lack."
+    return f"Nothing is held, so the restore has ended. `{status}` shows whether an effect is still missing."
+
+
+def print_losses(losses: Iterable[Loss]) -> None:
+    """Print a table of losses."""
+    common.print_table([_row_of(loss) for loss in losses])
+
+
+def _row_of(loss: Loss) -> common.Row:
+    held = loss["name"] if loss["subject"] == "stream" else f"{loss['name']} (consumer)"
+    is_action_on_event = loss["consumer"] and loss["subject"] == "stream"
+    kind = f"{loss['kind']} for {loss['consumer']}" if is_action_on_event else loss["kind"]
+    return {
+        "held": held,
+        "lost": kind,
+        "op_id": loss["op_id"],
+        "sequence": loss["sequence"] or "",
+        "state": loss["state"],
+    }
