@@ -33,7 +33,7 @@ MESSAGES = [
     (errors.EffectUnresolvedError("k", "run-failed", advice="wait"), "effect 'k': wait"),
     (errors.EffectUnresolvedError("k", "proof-rejected", RECORD), "will not be repeated"),
     (errors.EffectUnresolvedError("k", "too-early", retry_at=5), "retry_at"),
-    (errors.EffectUnresolvedError("k", "restored"), "confirm_restored()"),
+    (errors.EffectUnresolvedError("k", "restored"), "confirm the restore"),
     (errors.EffectUnresolvedError("k", "owner-silent"), "run_timeout="),
     (errors.EffectUnresolvedError("k", "uncertain"), "then resolve it"),
     (errors.EffectFailedError("k", "why", RECORD), "retry_failed=True"),

@@ -134,6 +134,7 @@ def test_changed_batch_stops_and_the_advice_pays_everyone_once(payroll: Payroll,
     while stop := payroll.recover():
         payroll.admin.skip_event("wages", stop.position, **BY)
         payroll.admin.dismiss_event("wages", stop.position, **BY)
+    payroll.admin.release(["wages"], **BY)
     payroll.j.execute(pay, sorted(set(names) - set(payroll.paid)), key="may, the rest")
     assert payroll.recover() is None
     assert sorted(payroll.paid) == sorted({"bob", "cy", *names})

@@ -539,6 +539,7 @@ class RestoredBadges(Badges):
         journal.restore(self._folder / "backup", self._path, clock=self.clock)
         self.j = self._open_journal(state=HAS_ENDED)
         self.j.confirm_restored(logs=[self._folder / "old.log"])
+        self.admin.release(give_up=True, **BY)
         self.wait(GRACE)
         self.sent.clear()
         self.handled.clear()

@@ -9,6 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
+from journal.admin import Admin
 from tests.support.cli import json_logger
 
 
@@ -39,6 +40,9 @@ class Shop:
     def order(self, op_id: str) -> None:
         self.j.append("orders", {}, op_id=op_id)
 
+    def release(self) -> None:
+        Admin(getattr(self.j, "sync", self.j)).release(["orders"], actor="ann", reason="the others are gone")
+
     def stops_at(self, **options: Any) -> object:
         stop = self.j.recover(0, **{"intents": self.intents} | options).stopped
         return stop and stop.key
@@ -54,6 +58,7 @@ def test_logged_success_is_passed_but_lost_attempt_stops(shop: Shop, on_unresolv
     shop.order("a")
     shop.order("c")
     shop.j.confirm_restored(logs=shop.logs)
+    shop.release()
     assert shop.stops_at() == "charge a"
 
     shop.j.confirm_restored(pass_logged=True)
@@ -68,6 +73,7 @@ def test_logged_success_is_passed_but_lost_attempt_stops(shop: Shop, on_unresolv
 def test_later_event_is_passed_only_after_another_pass_logged(shop: Shop) -> None:
     shop.order("a")
     shop.j.confirm_restored(logs=shop.logs, pass_logged=True)
+    shop.release()
     shop.order("b")
     shop.j.confirm_restored(look_up_for=0)
     assert shop.stops_at() == "charge b"

@@ -1,7 +1,6 @@
 """Effects that only the old logs have: their alarm, their acknowledgement, and a repeat after that."""
 
 import contextlib
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,10 +14,8 @@ from tests.support.cli import printed_command, run, run_json
 from tests.support.operators import BY
 from tests.support.restores import Placed, Shop, deny
 from tests.support.stubs import Stub
-from tests.support.threads import wait_until
 
 SEATS = Reducer(initial=str, apply=lambda _, holder: holder, type=str)
-FIVE_MINUTES = 300
 LATE_REPEAT = ("acknowledged-lost", None)
 
 
@@ -27,10 +24,7 @@ class DeclinedError(Exception):
 
 
 def health(shop: Shop) -> str:
-    status = Admin(shop.j).status()
-    if status.needs_operator:
-        return "alarm"
-    return "catching up" if status.is_catching_up else "clear"
+    return "alarm" if Admin(shop.j).status().needs_operator else "clear"
 
 
 def order(shop: Shop, **options: Any) -> None:
@@ -96,6 +90,7 @@ def test_customer_who_paid_and_has_no_seat_raises_the_alarm(targets: list[Any], 
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.recover("payments", intents=payments)
         shop.j.recover("payments", intents=payments)  # The seat's release is a new event.
+        Admin(shop.j).release(give_up=True, **BY)
 
         assert health(shop) == "alarm"
         shop.close()
@@ -144,46 +139,15 @@ def test_failed_effect_is_missing_only_if_it_may_have_happened(
     assert health(shop) == expected
 
 
-def test_stopped_consumer_is_catching_up_for_five_minutes(shop: Shop) -> None:
-    shop.j.recover("mails", intents=lambda _: [])
+def test_missing_effects_are_acknowledged_only_after_the_confirmation(shop: Shop) -> None:
     shop.lose(lambda: mail(shop))
-    with pytest.raises(ValueError, match="not confirmed"):
+    with pytest.raises(ValueError, match="unconfirmed"):
         Admin(shop.j).acknowledge_lost(**BY)
+
     shop.j.confirm_restored(logs=shop.logs)
 
-    shop.clock.advance(FIVE_MINUTES - 1)
-    assert health(shop) == "catching up"
-    with pytest.raises(ValueError, match="catching up"):
-        Admin(shop.j).acknowledge_lost(**BY)
-
-    shop.clock.advance(1)
     assert health(shop) == "alarm"
     assert (Admin(shop.j).acknowledge_lost(**BY), health(shop)) == (1, "clear")
-
-
-@pytest.mark.parametrize(
-    "stream, is_paused, expected",
-    [("orders", False, "catching up"), ("orders", True, "alarm"), ("new", False, "alarm")],
-)
-def test_later_only_the_older_events_of_a_healthy_consumer_count_as_catching_up(
-    shop: Shop, stream: str, is_paused: bool, expected: str
-) -> None:
-    lose_mail(shop)
-    shop.j.append("new", Placed(), op_id="8")
-    shop.clock.advance(FIVE_MINUTES)
-    may_finish = threading.Event()
-    slow = Intent("slow", may_finish.wait, idempotent="forever")
-
-    with (
-        shop.j.consumer("slow", stream=stream, start="beginning", intents=lambda _: [slow]),
-        contextlib.ExitStack() as stack,
-    ):
-        stack.callback(may_finish.set)
-        wait_until(lambda: shop.j.record("slow") is not None)
-        if is_paused:
-            Admin(shop.j).pause("slow", **BY)
-
-        assert health(shop) == expected
 
 
 def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
@@ -208,6 +172,7 @@ def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dic
     shop.lose(lambda: order(shop, **options))
     shop.j.confirm_restored(logs=shop.logs)
     admin = Admin(shop.j)
+    admin.release(give_up=True, **BY)
     assert admin.acknowledge_lost(**BY) == 2
     shop.sent.clear()
 
@@ -277,6 +242,7 @@ def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_
         mail(shop)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
+    Admin(shop.j).release(give_up=True, **BY)
     assert health(shop) == "clear"
 
     mail(shop)
