@@ -34,6 +34,7 @@ PARTS = {
     "scale.blocked": "scale.blocked.part",
     "scale.forget": "scale.forget",
     "scale.repair": "scale.repair",
+    "scale.restore": "scale.restore",
     "regressions.calls": "regressions.calls.part",
     "regressions.recover": "regressions.recover.part",
     "regressions.standby": "regressions.standby.part",
