@@ -669,6 +669,18 @@ def test_passing_the_logs_again_does_not_hold_a_released_stream(service: Service
     assert service.held == 0
 
 
+def test_restore_that_was_confirmed_without_holds_gets_them_from_its_logs(service: Service) -> None:
+    service.back_up()
+    service.owe("ann")
+    service.restore()
+    service.j.confirm_restored(without_logs=True)
+    assert service.held == 0
+
+    service.confirm()
+
+    assert service.held == 1
+
+
 def test_unknown_name_releases_nothing(service: Service) -> None:
     service.lose(lambda: service.owe("order-7"))
 
