@@ -30,15 +30,9 @@ class CommandEnding(msgspec.Struct, frozen=True, omit_defaults=True):
     refusal: str | None = None
 
 
-class LoggedEnding(msgspec.Struct, frozen=True):
-    """An ending that the old logs show, and that a restore has lost. `key` is the text of its step's key."""
-
-    key: str
-
-    @property
-    def row_key(self) -> bytes:
-        """The key of the row that a confirmation stores for it."""
-        return LOGGED_ENDINGS + digest(self.key.encode(errors="replace"))
+def logged_ending_key(key_text: str) -> bytes:
+    """Return the key of the row that a confirmation stores for a lost ending, given the logged key of its step."""
+    return LOGGED_ENDINGS + digest(key_text.encode(errors="replace"))
 
 
 def decode(step: StepRecord) -> CommandEnding | None:

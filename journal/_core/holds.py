@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable
 
 from journal._core.requests import Context
 from journal._format.records import HoldSubject
-from journal._format.tables import HOLDS, LOST_IDS
-from journal._store import Reader, digest, prefix_end, read_restored
+from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS
+from journal._store import STREAMS, Reader, decode_row, digest, encode, prefix_end, read_restored
 from journal._support.marks import HELD_BY_RESTORE, add_mark
 from journal.errors import JournalBusyError
 
@@ -65,6 +65,26 @@ def check_request(ctx: Context, ids: list[tuple[str, str]], used_streams: Iterab
         streams += used_streams
     if held := held_among(reader, streams):
         raise _refusal(ctx, min(held))
+
+
+def check_turn(ctx: Context, first_ids: list[tuple[str, str]], reader: Reader) -> None:
+    """Raise `JournalBusyError` if a lost event would overtake an earlier one of its stream, which is still missing.
+
+    `first_ids` has the stream and the `op_id` of a command's first event in each stream.
+    """
+    for stream, op_id in first_ids:
+        lost, last = reader.get([lost_id_key(stream, op_id), STREAMS + stream.encode()])
+        next_sequence = 1 if last is None else int.from_bytes(last.value) + 1
+        if lost is not None and next_sequence < decode_row(lost, int):
+            raise _refusal(ctx, stream)
+
+
+def early_command_rows(ids: list[tuple[str, str]], reader: Reader) -> list[tuple[bytes, bytes]]:
+    """Return the rows that tell a later confirmation which streams' timers a command has changed without an event."""
+    restore = read_restored(reader)
+    if restore is None or restore.confirmed_at:
+        return []
+    return [(EARLY_COMMANDS + lost_id_key(*each).removeprefix(LOST_IDS), encode(each)) for each in ids]
 
 
 def check_refused_command(ctx: Context, op_id: str, used_streams: Collection[str], reader: Reader) -> None:

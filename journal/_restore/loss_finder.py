@@ -12,10 +12,13 @@ from journal import _store
 from journal._audit.log_reader import Line
 from journal._consumers.repairs.cursor_actions import read_actions
 from journal._effects.steps import command_event_id
-from journal._format.records import LostRow
-from journal._log import cursors
+from journal._format.records import LostRow, is_erased
+from journal._format.tables import RELEASED_WORK
+from journal._log import cursors, outbox
+from journal._log.streams import read_epoch
 from journal._restore import lost_work
 from journal._restore.log_coverage import LostPositions
+from journal._timers import rows as timer_rows
 
 
 class LossFinder:
@@ -34,19 +37,22 @@ class LossFinder:
         for line in lines:
             if loss := self._loss_in(line):
                 self._add(loss)
+                if "\\n" in loss.name:  # In logfmt, a line break looks the same, so hold the stream under both names.
+                    self._add(msgspec.structs.replace(loss, name=loss.name.replace("\\n", "\n")))
             yield line
         for last in self._last_states.values():
             if last.kind == "pause" and self._is_action_lost(last):
                 self._add(last)
 
-    def losses_to_hold(self) -> Iterator[LostRow]:
+    def losses_to_hold(self) -> Iterator[LostRow | bytes]:
         """Yield the losses of each stream or consumer that still lacks something, oldest first.
 
-        The others are left out, so that passing the same logs again doesn't hold them even for a moment.
+        The other streams aren't held even for a moment. For their losses, yield the keys that mark them as released.
         """
         states = lost_work.with_states(self._store, self._unreleased())
         lacking = {lost_work.holder_of(loss) for loss, state in states if state != "back"}
-        return (loss for loss in self._unreleased() if lost_work.holder_of(loss) in lacking)
+        for loss in self._unreleased():
+            yield loss if lost_work.holder_of(loss) in lacking else RELEASED_WORK + lost_work.key_suffix(loss)
 
     def _unreleased(self) -> Iterator[LostRow]:
         rows = self._database.execute("SELECT row FROM losses ORDER BY suffix")
@@ -76,16 +82,36 @@ class LossFinder:
         """Return the loss of a change that appends no record. Its line has the journal's head at that time."""
         if not self._lost.may_lack_action(line.position):
             return None
+        # If nothing was recorded between the change and the backup, only the journal can tell which came first.
+        is_lost = line.position in self._lost
+        stream, op_id = line.text("stream"), line.text("op_id")
         match line.fields:
             case {"event": "outbox_refused"}:
-                return _loss(line, "outbox refusal")
+                return _loss(line, "outbox refusal") if is_lost or self._is_entry_back(stream, op_id) else None
             case {"action": "cancel_timer"}:
-                return _loss(line, "timer cancellation")
+                return _loss(line, "timer cancellation") if is_lost or self._has_timer(stream, op_id) else None
             case {"action": "erase", "stream": _}:
-                return _loss(line, "erasure")
+                return _loss(line, "erasure") if is_lost or not self._is_erased(stream) else None
             case {"action": "erase"}:  # The line doesn't name the effect's stream, so its key stands in for one.
                 return LostRow(line.text("key"), "erasure of an effect", line.position)
         return None
+
+    def _is_entry_back(self, stream: str, op_id: str) -> bool:
+        """Return whether an outbox entry is waiting again, or has even been appended since."""
+        epoch = read_epoch(self._store, stream)
+        if any(self._store.get([_store.identity_key(stream, epoch.number, op_id)])):
+            return True
+        entries = outbox.list_entries(self._store)
+        return any((each.stream, each.op_id, each.reason) == (stream, op_id, None) for each in entries)
+
+    def _has_timer(self, stream: str, op_id: str) -> bool:
+        timers = timer_rows.read_stream(self._store, stream)
+        return any(op_id in (timer.op_id, timer.name) for timer in timers)
+
+    def _is_erased(self, stream: str) -> bool:
+        (last,) = self._store.get([_store.STREAMS + stream.encode()])
+        has_data = last is not None and not is_erased(self._store.read_records([last.position])[0].record)
+        return not has_data and not timer_rows.read_stream(self._store, stream)
 
     def _lost_cursor_action(self, line: Line) -> LostRow | None:
         action, consumer = line.text("action"), line.text("consumer")

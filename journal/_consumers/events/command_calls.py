@@ -230,8 +230,8 @@ class ConsumerCommand:
 
     def _read_logged_ending(self, reader: _store.Reader) -> Literal["refused", "succeeded"] | None:
         """Return how the old logs show the command to have ended, if a restore has lost that."""
-        logged = [endings.LoggedEnding(encoded_key_text(key)) for key in (self._refusal_key, self.encoded_key)]
-        refusal, success = reader.get([each.row_key for each in logged])
+        texts = map(encoded_key_text, (self._refusal_key, self.encoded_key))
+        refusal, success = reader.get([endings.logged_ending_key(text) for text in texts])
         if refusal:
             return "refused"
         return "succeeded" if success else None

@@ -301,6 +301,33 @@ def test_timer_that_is_moved_to_another_time_is_not_back(service: Service) -> No
     assert service.release() == 0
 
 
+def test_timer_commands_are_back_only_in_their_order(service: Service) -> None:
+    def move() -> None:
+        service.j.schedule("ann", "owed", name="renewal", after=DAY, op_id="move")
+
+    def cancel() -> None:
+        service.j.cancel_timers("ann", "renewal", op_id="cancel")
+
+    service.lose(lambda: [change() for change in (move, cancel)])
+
+    cancel()
+    move()
+
+    assert service.release() == 0
+
+
+def test_cancellation_before_the_confirmation_needs_a_decision(service: Service) -> None:
+    service.back_up()
+    service.j.schedule("ann", "owed", name="renewal", after=DAY, op_id="renew")
+    service.restore()
+    service.j.cancel_timers("ann", "renewal", op_id="cancel")
+    service.confirm()
+
+    service.j.schedule("ann", "owed", name="renewal", after=DAY, op_id="renew")
+
+    assert (service.release(give_up=True), service.held) == (0, 1)
+
+
 def test_late_bid_cannot_come_before_the_lost_end_of_its_auction(service: Service) -> None:
     def end_auction() -> None:
         service.wait(DAY)
@@ -409,6 +436,28 @@ def test_lost_decision_needs_the_name_of_its_stream(service: Service, decision: 
     assert (service.release("ann"), service.held) == (1, 0)
 
 
+@pytest.mark.parametrize("is_in_backup", [True, False])
+@pytest.mark.parametrize("decision", ["timer cancellation", "erasure"])
+def test_decision_at_the_end_of_the_backup_holds_only_if_it_was_lost(
+    service: Service, decision: str, is_in_backup: bool
+) -> None:
+    def decide() -> None:
+        if decision == "erasure":
+            service.admin.erase_stream("ann", **BY)
+        else:
+            service.admin.cancel_timer("ann", "bonus", **BY)
+
+    service.j.append("ann", "joined", op_id="1")
+    service.j.schedule("ann", "owed", after=DAY, op_id="bonus")
+    service.recover()
+    if is_in_backup:
+        decide()
+
+    service.lose((lambda: None) if is_in_backup else decide)
+
+    assert service.held == (not is_in_backup)
+
+
 def test_lost_erasure_of_an_effect_is_held_under_its_key(service: Service) -> None:
     service.j.effect("mail to ann", run=lambda: "her address")
     service.lose(lambda: service.admin.erase_effect("mail to ann", **BY))
@@ -486,6 +535,40 @@ def test_saga_writes_its_lost_event_again(service: Service, has_outage: bool) ->
 
     assert (service.recover(intents), service.release(), service.held) == (None, 1, 0)
     assert [event.data for event in service.j.read("ann")] == ["owed", "paid"]
+
+
+def test_saga_writes_its_lost_event_only_after_the_earlier_ones(service: Service) -> None:
+    def intents(event: Committed) -> list[Execute]:
+        return [Execute(note, "ann", "noted", name="note")] if event.data == "owed" else []
+
+    def work() -> None:
+        service.j.append("ann", "moved house", op_id="1")
+        service.recover(intents)
+
+    service.owe("ann")
+    service.lose(work)
+    assert service.recover(intents) == "ann"
+
+    work()
+
+    assert service.release() == 1
+
+
+def test_lost_command_that_changed_nothing_changes_nothing_on_a_held_state(service: Service) -> None:
+    def intents(event: Committed) -> list[Execute]:
+        return [Execute(ask_if_taken, "seat-1", "answers", name="ask")] if event.data == "asked" else []
+
+    def work() -> None:
+        service.j.execute(take, "seat-1", "ann", key="ann")
+        service.recover(intents)
+
+    service.j.append("bob", "asked", op_id="1")
+    service.lose(work)
+    assert service.recover(intents) == "bob"
+
+    work()
+
+    assert (service.recover(intents), service.held, list(service.j.read("answers"))) == (None, 1, [])
 
 
 def test_second_effect_of_a_held_event_is_not_started_with_the_first_ones_outcome(service: Service) -> None:
@@ -667,6 +750,36 @@ def test_passing_the_logs_again_does_not_hold_a_released_stream(service: Service
     service.confirm()
 
     assert service.held == 0
+
+
+@pytest.mark.parametrize("is_back_early", [False, True])
+def test_request_that_was_back_is_not_lost_again_when_it_is_forgotten(service: Service, is_back_early: bool) -> None:
+    service.back_up()
+    service.owe("user-ann")
+    service.restore()
+    if not is_back_early:
+        service.confirm()
+    service.owe("user-ann")
+    service.confirm()
+    service.release()
+    service.recover()
+    service.wait(2 * DAY)
+    assert service.j.forget_events("user-", older_than=DAY).events == 1
+
+    service.confirm()
+
+    assert service.held == 0
+
+
+def test_line_break_that_a_log_format_has_escaped_still_holds_its_stream(service: Service) -> None:
+    service.back_up()
+    service.owe("a\nb")
+    service.log.write_text(service.log.read_text().replace(r"a\nb", r"a\\nb"))
+    service.restore()
+    service.confirm()
+
+    with pytest.raises(JournalBusyError):
+        service.owe("a\nb", "new")
 
 
 def test_restore_that_was_confirmed_without_holds_gets_them_from_its_logs(service: Service) -> None:
