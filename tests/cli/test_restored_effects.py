@@ -107,7 +107,9 @@ def test_logged_success_can_be_resolved_as_not_performed(tmp_path: Path) -> None
     for unknown in ("unknown", '["unknown",1]'):
         assert run("show", copy, unknown).exit_code != 0
         assert run("resolve", copy, unknown, *answer).exit_code != 0
-    assert "was recorded as not performed" in run("resolve", copy, '["transfer","payout-0"]', *answer).stdout
+    resolve = ("resolve", copy, '["transfer","payout-0"]', *answer)
+    position = run(*resolve).stderr.split("--at ")[1].strip()
+    assert "was recorded as not performed" in run(*resolve, "--at", position).stdout
 
     with journal.open(copy) as j:
         payouts.recover(j)

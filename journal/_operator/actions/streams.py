@@ -26,6 +26,7 @@ from journal._consumers.progress.deferred import ROWS_PER_COMMIT
 from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Context, Read, Steps
 from journal._effects import ledger
+from journal._effects.after_restore import logged_effects
 from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
 from journal._log import cursors, reading
 from journal._operator.actions import resolution
@@ -76,7 +77,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             if ledger.is_unhandled(state.record)
         }
         events = yield from Read(partial(self._read_dismissed, failures), is_long=True)
-        doubts = _in_doubt(effects)
+        doubts = _in_doubt(effects) | (yield from Read(partial(_succeeded_in_logs, failures), is_long=True))
         # The later events must not overtake one that is left out.
         chosen = list(takewhile(lambda position: self.force or position not in doubts, sorted(events)))
         handled_later = yield from Read(partial(self._count_handled_later, events, failures), is_long=True)
@@ -234,6 +235,12 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         if count == ROWS_PER_COMMIT:
             yield from sleep(self.ctx.monotonic() - began_at, Read(reading.head))
         return count
+
+
+def _succeeded_in_logs(failures: dict[int, ledger.State], store: _store.Store) -> set[int]:
+    """Return the events whose permanent failure was followed by a success that a restore has lost."""
+    keys = {position: decode_key(state.record.key) for position, state in failures.items()}
+    return {position for position, key in keys.items() if logged_effects.has_lost_success(store, key)}
 
 
 def _in_doubt(effects: dict[int, list[ledger.State]]) -> set[int]:

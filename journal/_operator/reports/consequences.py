@@ -35,6 +35,12 @@ class Consequence(msgspec.Struct, frozen=True):
     is_sent: bool = False
 
 
+def has_logged_success(store: _store.Store, effect: EffectDetail) -> bool:
+    """Return whether the logs from before a restore show that an effect has succeeded."""
+    is_recorded = state_of(effect) in ("result-lost", "success-denied")
+    return is_recorded or logged_effects.has_lost_success(store, effect.record.key)
+
+
 class Forecast:
     """Describes the resolutions on one page or in one command, which may cover thousands of effects."""
 
@@ -68,9 +74,7 @@ class Forecast:
         return Consequence(text, is_sent)
 
     def _warning(self, effect: EffectDetail) -> str:
-        is_recorded = state_of(effect) in ("result-lost", "success-denied")
-        has_succeeded = is_recorded or logged_effects.has_lost_success(self._store, effect.record.key)
-        return _LOGGED_WARNING if has_succeeded else _DUPLICATE_WARNING
+        return _LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING
 
     def _for_consumer(self, event: ConsumedEvent, stream: str | None, *, resend: bool) -> tuple[bool, str]:
         if event.state not in ("unread", "queued") and not resend:
