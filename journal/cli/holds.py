@@ -7,10 +7,8 @@ from typing import Annotated
 
 import typer
 
+from journal._operator.reports.holds import Loss, describe_kind
 from journal.cli import change_options, common
-
-Loss = dict[str, str | int]
-"""A result of `lost_work.describe_lacking`."""
 
 
 def release(
@@ -49,10 +47,12 @@ def release(
     It's an error to name a stream or a consumer that isn't held, and nothing is released then. This command is
     provisional.
     """
+    streams = [common.parse_name(name) for name in names or ()]
+    consumers = [common.parse_name(name) for name in consumers or ()]
     with change_options.open_admin(path, log) as admin:
         if give_up:
             change_options.confirm("Work that a lost request had cancelled will run. Give up the lost requests?")
-        released = admin.release(names or (), consumers=consumers or (), give_up=give_up, actor=actor, reason=reason)
+        released = admin.release(streams, consumers=consumers, give_up=give_up, actor=actor, reason=reason)
     text = f"released {released.count:,}. {describe_holds(released.still_held, path)}"
     common.print_report(text, as_json, released=released.count, held_streams=released.still_held)
 
@@ -71,12 +71,10 @@ def print_losses(losses: Iterable[Loss]) -> None:
 
 
 def _row_of(loss: Loss) -> common.Row:
-    held = loss["name"] if loss["subject"] == "stream" else f"{loss['name']} (consumer)"
-    is_action_on_event = loss["consumer"] and loss["subject"] == "stream"
-    kind = f"{loss['kind']} for {loss['consumer']}" if is_action_on_event else loss["kind"]
+    name = common.format_key(str(loss["name"]))
     return {
-        "held": held,
-        "lost": kind,
+        "held": name if loss["subject"] == "stream" else f"{name} (consumer)",
+        "lost": describe_kind(loss),
         "op_id": loss["op_id"],
         "sequence": loss["sequence"] or "",
         "state": loss["state"],

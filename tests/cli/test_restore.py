@@ -73,7 +73,7 @@ def losses(*names: str) -> list[tuple[Any, ...]]:
     return [(item["lost"], *(item[name] for name in names if name in item)) for item in items]
 
 
-def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(live: Journal) -> None:
+def test_dry_run_lists_only_the_events_and_erasures_that_were_lost(live: Journal) -> None:
     admin = Admin(live)
     live.append("ann", 1, op_id="1")
     admin.erase_stream("ann", **SIGNED)
@@ -86,10 +86,9 @@ def test_dry_run_lists_only_the_events_commands_and_erasures_that_were_lost(live
     with journal.open("copy", logger=json_logger(LOG)) as restored:
         restored.append("joe", 1, op_id="3")
 
-    assert sorted(losses("stream", "key")) == [
-        ("command", '["journal.command","open-eve"]'),
+    assert sorted(losses("name")) == [
         ("erasure", "bob"),
-        ("erasure", "quote"),
+        ("erasure of an effect", "quote"),
         ("event", "eve"),
     ]
 
@@ -106,7 +105,7 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
     live.recover("wages", intents=intents)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
         restored.append_all("wages", [("1", "ann"), ("2", "cy")])
-    assert losses("op_id", "changed") == [("event", "1", True), ("event", "2")]
+    assert losses("op_id", "state") == [("event", "1", "changed")]
 
     assert run(*CONFIRM, "--logs", LOG, "--reason", "restored").exit_code == 0
     with journal.open("copy") as restored:
@@ -123,6 +122,7 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
     allow = printed_command(listed.replace("POSITION", str(changed["position"])), "store confirm-restored")
     assert run(*allow).exit_code == 0
     assert "Events that differ from the old logs: 0." in run(*dry_run).stdout
+    assert run("store", "release", "copy", "--reason", "harmless").exit_code == 0
     with journal.open("copy") as restored:
         assert restored.recover("wages", intents=intents).stopped is None
 
@@ -143,40 +143,6 @@ def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None
     assert "can't include 'command'" in run(*CONFIRM, "--ignore-changes", "command").stderr
 
 
-def test_lost_dismissal_is_repeated_at_the_position_that_the_dry_run_lists(live: Journal) -> None:
-    live.recover("payouts", intents=lambda _: [], start="end")
-    live.backup("copy")
-    lost = live.append("bob", 1, op_id="1")
-    Admin(live).skip_event("payouts", lost.position, force=True, **SIGNED)
-    Admin(live).dismiss_event("payouts", lost.position, **SIGNED)
-    with journal.open("copy") as restored:
-        restored.append("bob", 1, op_id="1")
-    assert "the dismissal of event '1'" in run(*CONFIRM, "--logs", LOG).stderr
-
-    _, (_, position) = losses("current_position")
-    for option in ("--force", "--dismiss"):
-        run_json("skip", "copy", "payouts", position, option, "--reason", "paid by hand")
-
-    assert losses() == [("event",)]
-    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
-
-
-def test_dry_run_lists_a_lost_correction_of_a_result(live: Journal) -> None:
-    def time_out() -> None:
-        raise TimeoutError
-
-    admin = Admin(live)
-    live.append("orders", 1, op_id="1")
-    live.recover(
-        "machines", intents=lambda _: [journal.Intent("create", time_out, idempotent=False)], start="beginning"
-    )
-    admin.resolve("create", journal.Accepted("vm-28"), **SIGNED)
-    live.backup("copy")
-    admin.resolve("create", journal.Accepted("vm-82"), expected_position=live.head(), **SIGNED)
-
-    assert losses("key") == [("answer", "create")]
-
-
 def attempt_payout(j: Journal, error: Exception | None = None) -> None:
     def transfer() -> None:
         if error:
@@ -191,62 +157,38 @@ def deny_payout(j: Journal, *, resend: bool = False) -> None:
     Admin(j).resolve("payout", journal.NotPerformed("checked"), resend=resend, **SIGNED)
 
 
-def lost_resolutions() -> list[str]:
-    lines = run_json(*CONFIRM, "--logs", LOG, "--dry-run")
-    return [line["outcome"] for line in lines if line.get("lost") == "answer"]
-
-
-def test_resolution_whose_retry_has_paid_is_not_listed(live: Journal) -> None:
-    live.backup("copy")
+def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> None:
     attempt_payout(live, TimeoutError())
+    live.backup("copy")
     deny_payout(live)
     attempt_payout(live)
-
-    assert lost_resolutions() == []
-
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
-        attempt_payout(j)
-    assert lost_resolutions() == []
-    assert "SUCCEEDED" in run("resolve", "copy", "payout", "--not-performed", "--reason", "x", "--dry-run").output
+        (effect,) = Admin(j).attention()
+        assert Admin(j).resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
+    denial = ("--not-performed", "--reason", "checked")
+
+    alone = run("resolve", "copy", "payout", *denial)
+    together = run("resolve", "copy", "--all", "--group", effect.group, *denial)
+
+    assert (alone.exit_code, together.exit_code) == (2, 1)
+    for result in (alone, together):
+        assert "SUCCEEDED" in result.stderr
+        assert f"--at {effect.record.position}" in result.stderr
+    assert run("resolve", "copy", "payout", *denial, "--at", effect.record.position).exit_code == 0
 
 
-@pytest.mark.parametrize(
-    "error, is_listed", [(TimeoutError(), False), (PermissionError(), False), (journal.NotPerformed(), True)], ids=repr
-)
-def test_resend_is_listed_only_if_it_is_still_owed(live: Journal, error: Exception, is_listed: bool) -> None:
+def test_replayed_resend_of_a_stream_leaves_out_a_logged_success(live: Journal) -> None:
     attempt_payout(live, PermissionError())
     live.backup("copy")
-    deny_payout(live, resend=True)
-    attempt_payout(live, error)
-
-    assert bool(lost_resolutions()) == is_listed
-
-
-def test_resolution_is_listed_until_it_is_repeated(live: Journal) -> None:
-    live.backup("copy")
-    attempt_payout(live, TimeoutError())
-    deny_payout(live)
+    Admin(live).resend_stream("payouts", "payouts", **SIGNED)
+    attempt_payout(live)
 
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
-        attempt_payout(j)
-    assert lost_resolutions() == ["not-performed"]
+        change = Admin(j).resend_stream("payouts", "payouts", **SIGNED)
 
-    run_json("resolve", "copy", "payout", "--not-performed", "--reason", "checked")
-    assert lost_resolutions() == []
-
-
-def test_resolution_is_not_listed_after_an_attempt_since_the_restore(live: Journal) -> None:
-    live.backup("copy")
-    attempt_payout(live, TimeoutError())
-    deny_payout(live)
-
-    with journal.open("copy", grace=0) as j:
-        j.confirm_restored(without_logs=True)
-        attempt_payout(j, TimeoutError())
-
-    assert lost_resolutions() == []
+    assert (change.events, change.left) == (0, 1)
 
 
 def test_status_says_that_a_failed_effect_has_succeeded_after_the_backup(live: Journal) -> None:
@@ -292,51 +234,32 @@ def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: 
     if progress != "queued":
         recover(live)
 
-    if progress != "done":
-        assert ("resend", "1") in losses("current_position")
-        assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
-        assert "only if it is listed as a lost resolution" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
-        if ("answer",) in losses():
-            assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
-            assert "the resend of event" in run(*CONFIRM, "--logs", LOG).stderr
-        else:
-            assert run("pause", "copy", "payouts", "--reason", "restore").exit_code == 0
-            assert run(*CONFIRM, "--logs", LOG).exit_code == 0
-            assert "it succeeded later" in run("status", "copy").stdout
-            assert run("resolve", "copy", "pay", "--accepted", "null", "--reason", "logged").exit_code == 0
-            assert run("resume", "copy", "payouts", "--reason", "restored").exit_code == 0
-        assert run("retry", "copy", "payouts", "1", "--reason", "reopened").exit_code == 0
-    assert "lost resend" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
-    if not is_confirmed():
-        assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
+    status = run("status", "copy").stdout
+    assert "A lost retry or resend may already have run" in status
+    if progress == "queued":
+        assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 0
+    else:
+        assert "it succeeded later" in status
+        assert run("resolve", "copy", "pay", "--not-performed", "--reason", "reopened").exit_code == 2
+        assert run("resolve", "copy", "pay", "--accepted", "null", "--reason", "logged").exit_code == 0
+    assert run("retry", "copy", "payouts", "1", "--reason", "reopened").exit_code == 0
+    assert run("store", "release", "copy", "bob", "--reason", "repeated").exit_code == 0
     with journal.open("copy", grace=0) as restored:
         recover(restored)
 
     assert len(calls) == 2  # The refusal and the payment.
 
 
-def test_lost_resume_is_listed_without_holding_up_the_confirmation(live: Journal) -> None:
-    live.append("ann", 1, op_id="1")
-    live.recover("mails", intents=lambda _: [], start="end")
-    Admin(live).pause("mails", **SIGNED)
-    live.backup("copy")
-    Admin(live).resume("mails", **SIGNED)
-    live.append("bob", 1, op_id="1")
-
-    assert losses() == [("event",), ("resume",)]
-    assert run(*CONFIRM, "--logs", LOG).exit_code == 0
-    assert "lost resume" in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
-    run("resume", "copy", "mails", "--reason", "fixed")
-    assert "lost resume" not in run(*CONFIRM, "--logs", LOG, "--dry-run").stdout
-
-
-def test_cancellation_in_an_impossible_stream_is_an_unreadable_line(live: Journal) -> None:
+def test_cancellation_in_an_impossible_stream_can_be_listed_and_released(live: Journal) -> None:
     live.cron("ann lee", "owed", "0 0 1 1 *", "UTC", name="wages")
     live.backup("copy")
     Admin(live).cancel_timer("ann lee", "wages", **SIGNED)
     LOG.write_text(LOG.read_text().replace("ann lee", r"\ud800"))
 
-    assert "cannot read line" in run(*CONFIRM, "--logs", LOG).stderr
+    assert "Still held: 1." in run(*CONFIRM, "--logs", LOG).stdout
+    (loss,) = run_json("status", "copy")[0]["lost"]
+    assert run("store", "release", "copy", loss["name"], "--reason", "damaged line").exit_code == 0
 
 
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
@@ -356,21 +279,18 @@ def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
     assert losses("consumer") == [("pause", "lost")]
 
 
-def test_dry_run_marks_repeated_requests(live: Journal) -> None:
+def test_dry_run_leaves_out_repeated_requests(live: Journal) -> None:
     live.backup("copy")
     live.append("orders", 1, op_id="first")
     live.execute(open_account, key="open-eve")
     live.append("orders", 2, op_id="last")
-    assert losses("repeated") == [("event", False), ("event", False), ("command", False), ("event", False)]
+    assert losses("name") == [("event", "orders"), ("event", "eve"), ("event", "orders")]
 
     with journal.open("copy", logger=json_logger(LOG)) as restored:
         restored.append("orders", 1, op_id="first")
         restored.execute(open_account, key="open-eve")
 
-    assert losses("repeated") == [("event", True), ("event", True), ("command", True), ("event", False)]
-    _, listed = run(*CONFIRM, "--dry-run", "--logs", LOG).stdout.split("Lost requests to repeat")
-    assert "Repeating a command also repeats its events" in listed
-    assert listed.count("(repeated)") == 3
+    assert losses("op_id") == [("event", "last")]
 
 
 @pytest.mark.parametrize("live", ["text"], indirect=True)
@@ -413,8 +333,8 @@ def test_dry_run_lists_only_the_skips_that_were_lost(live: Journal) -> None:
         skip_when_stuck(2)
         Admin(live).dismiss_event("mailer", 1, **SIGNED)
 
-    lost = sorted(losses("consumer", "action", "op_id"))
-    assert lost == [("skip", "mailer", "dismiss", "1"), ("skip", "mailer", "skip", "2")]
+    lost = sorted(losses("consumer", "op_id"))
+    assert lost == [("dismiss", "mailer", "1"), ("skip", "mailer", "2")]
 
 
 def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:
@@ -436,7 +356,7 @@ def test_confirmation_does_not_repeat_the_preparations() -> None:
     window, result = run(*CONFIRM, "--logs", LOG).output.splitlines()
 
     assert "looked up before it runs" in window
-    assert result == "the restore is confirmed"
+    assert result.startswith("the restore is confirmed. Nothing is held")
 
 
 @pytest.mark.usefixtures("intent")
@@ -475,12 +395,13 @@ def test_logs_that_end_before_the_backup_cause_a_warning(live: Journal, caplog: 
 
 
 @pytest.mark.usefixtures("intent")
-def test_dry_run_has_totals_and_ignores_the_jump_of_an_earlier_restore() -> None:
+def test_dry_run_counts_the_holds_and_ignores_the_jump_of_an_earlier_restore() -> None:
     journal.restore("copy", "earlier")
     with journal.open("earlier", logger=json_logger(LOG)) as j:
         j.append("orders", 1, op_id="7")
 
-    assert "1 effect, 1 event. Warnings about the logs: 0." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
+    assert losses("op_id") == [("event", "7")]
+    assert "these logs would hold: 1." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
 
 
 def test_status_lists_the_effects_that_are_missing_since_the_restore(live: Journal) -> None:
@@ -709,6 +630,18 @@ def test_later_calls_add_logs_and_change_the_window() -> None:
 
     run_json(*CONFIRM, "--look-up-for", "0")
     assert call("c", reconcile=lambda: "found").proof == "sent again"
+
+
+@pytest.mark.not_on("win32", reason="needs /dev/fd")
+def test_logs_from_a_pipe_are_applied(intent: str) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, intent.encode())
+    os.close(writer)
+
+    with os.fdopen(reader):
+        run_json(*CONFIRM, "--logs", f"/dev/fd/{reader}")
+
+    assert isinstance(call("mail-17"), journal.Uncertain)
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ import journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
 from journal._store import scan_all
 from journal.admin import Admin
-from tests.support.cli import json_logger, run, run_json
+from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.rows import commit
 from tests.support.timer_incidents import HOSTILE_NAMES, failing_timers, open_in_the_past, set_expiry
 
@@ -162,7 +162,7 @@ def logger(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
         yield standard if request.param == "logging" else json_logger(path)
 
 
-def test_dry_run_lists_what_happened_to_timers_in_order(
+def test_lost_changes_to_timers_are_listed_until_they_are_repeated(
     location: str, new_journal_location: Callable[[], str], tmp_path: Path, logger: Any
 ) -> None:
     logs = [tmp_path / "operator.log", tmp_path / "service.log"]
@@ -180,53 +180,24 @@ def test_dry_run_lists_what_happened_to_timers_in_order(
     dry_run = ("store", "confirm-restored", restored, "--logs", *logs, "--dry-run")
 
     def list_losses() -> list[tuple[object, ...]]:
-        lines = [line for line in run_json(*dry_run) if "op_id" in line]
-        assert not any(line.get("changed") for line in lines)
-        return [(line["lost"], line["stream"], line["op_id"], line["repeated"]) for line in lines]
+        return [(line["lost"], line["name"]) for line in run_json(*dry_run) if "op_id" in line]
 
-    assert "Admin.fire_timer()" in run(*dry_run).stdout
-    assert list_losses() == [
-        ("timer event", "ann", "ann", False),
-        ("cancel_timers call", "bob", "paid", False),
-        ("schedule call", "eve/1", "eve/1", False),
-        ("timer cancellation", "eve/1", "eve/1", None),
+    assert sorted(list_losses()) == [
+        ("timer cancellation", "eve/1"),
+        ("timer command", "bob"),
+        ("timer command", "eve/1"),
+        ("timer event", "ann"),
     ]
+    assert run("store", "confirm-restored", restored, "--logs", *logs, "--reason", "restored").exit_code == 0
+    status = run("status", restored).stdout
+    assert "Admin.fire_timer()" in status
+    assert "cancel_timers()" in status
 
     with journal.open(restored) as j:
         Admin(j).fire_timer("ann", "ann", actor="ana", reason="restore")
         j.cancel_timers("bob", "expiry", op_id="paid")
         set_expiry(j, "eve/1", days=-8)
-    assert run("cancel-timer", restored, "eve/1", "eve/1", "--reason", "fraud").exit_code == 0
+    assert run(*printed_command(status, "cancel-timer")).exit_code == 0
 
-    assert [loss[-1] for loss in list_losses()] == [True, True, True, None]
-    assert run("store", "confirm-restored", restored, "--logs", *logs, "--reason", "restored").exit_code == 0
-
-
-def test_confirmation_warns_of_due_timers_that_would_overtake_a_lost_request(
-    location: str, new_journal_location: Callable[[], str], tmp_path: Path
-) -> None:
-    log = tmp_path / "service.log"
-    with journal.open(location, logger=json_logger(log)) as j:
-        for stream in ("ann", "bob", "repeated", "fired"):
-            set_expiry(j, stream, seconds=-1)
-        set_expiry(j, "not-due", days=1)
-        j.backup(tmp_path / "backup")
-        Admin(j).fire_timer("fired", "fired", actor="ana", reason="due")
-        for stream in ("ann", "bob", "repeated", "not-due"):
-            j.append(stream, "extended", op_id="extension")
-    restored = new_journal_location()
-    journal.restore(tmp_path / "backup", restored)
-    with journal.open(restored) as j:
-        j.append("repeated", "extended", op_id="extension")
-
-    def suggested_commands(*options: str) -> list[list[str]]:
-        result = run("store", "confirm-restored", restored, "--logs", log, *options)
-        assert result.exit_code == 0, result.output
-        commands = [line.partition("run: journal ")[2] for line in result.stderr.splitlines()]
-        return [shlex.split(command) for command in commands if command]
-
-    cancel_ann, cancel_bob = suggested_commands("--dry-run")
-    assert (cancel_ann[2], cancel_bob[2]) == ("ann", "bob")
-    assert run(*cancel_ann).exit_code == 0
-    assert suggested_commands("--reason", "restored") == [cancel_bob]
-    assert suggested_commands("--dry-run") == []
+    assert list_losses() == [("timer cancellation", "eve/1")]
+    assert run_json("store", "release", restored, "--reason", "repeated") == [{"released": 2, "held_streams": 1}]

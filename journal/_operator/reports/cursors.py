@@ -35,6 +35,7 @@ from journal._operator.reports.cursor_failures import (
     is_recovery_stuck,
     with_failure,
 )
+from journal._operator.reports.holds import blocking_holds, describe_blocking
 from journal._operator.reports.stalls import first_crash, stops_before, with_stall
 from journal._operator.reports.waiting import LISTED_MAX, FailedRetries, WaitingRows
 from journal.values import Committed
@@ -288,6 +289,9 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         advice = advice_for(status)
         if grace := describe_grace(status, self.effects, self.now):
             advice = f"{grace} {advice}"
+        if holders := blocking_holds(self.store, status):
+            blocks_all_streams = all(event.position != status.position for event in status.waiting)
+            advice = describe_blocking(holders, blocks_all_streams=blocks_all_streams)
         last = self.waiting.skipped.get(status.position or 0)
         if status.error and last is not None and last.action == "failed":
             advice = HELD_ADVICE

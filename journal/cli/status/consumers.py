@@ -7,6 +7,7 @@ from typing import Final
 from journal._log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, RECOVER_KIND
 from journal._operator.reports.cursor_advice import BREAKER_NOTICE, paragraphs_of
 from journal._operator.reports.cursors import consumer_state
+from journal._operator.reports.holds import RELEASE_WARNING, blocking_holds
 from journal._operator.reports.waiting import describe_blocked
 from journal.admin import CursorStatus, WaitingEvent
 from journal.cli import common
@@ -14,6 +15,7 @@ from journal.cli.consumers import stream_command
 from journal.cli.effects import read_listed
 from journal.cli.sections import Facts, print_paragraph, print_section, print_wrapped
 from journal.cli.status import resolutions
+from journal.cli.status.holds import release_command
 from journal.cli.status.report import Report, describe_event, format_moment, shorten
 from journal.cli.tables import Prose
 from journal.values.admin import Pause
@@ -27,6 +29,7 @@ def print_stopped(report: Report, cursor: CursorStatus, pause: Pause | None = No
     lag = f" (lag {common.format_seconds(cursor.lag_seconds)})" if cursor.lag_seconds else ""
     print_section(f"Consumer {cursor.name!r} is {consumer_state(cursor)}{lag}", _facts(cursor, pause))
     _print_advice(report, cursor)
+    _print_release_commands(report, cursor)
     _print_effect_commands(report, cursor)
     _print_retry_commands(report, cursor)
     _print_skip_commands(report, cursor)
@@ -96,6 +99,13 @@ def _print_advice(report: Report, cursor: CursorStatus) -> None:
         report.advise_on([effect])
     for paragraph in paragraphs_of(cursor.advice or ""):
         report.advise(paragraph)
+
+
+def _print_release_commands(report: Report, cursor: CursorStatus) -> None:
+    for holder in blocking_holds(report.store, cursor):
+        name, subject = holder
+        text = f"If you can't wait for what {subject} {name!r} has lost, release it now. {RELEASE_WARNING}"
+        print_paragraph(text, release_command(report, holder))
 
 
 def _print_effect_commands(report: Report, cursor: CursorStatus) -> None:

@@ -402,7 +402,7 @@ def test_audit_finds_no_difference_after_give_ups_and_commands(service: Service)
     assert audit_findings(service.shop.location, *service.shop.logs) == []
 
 
-def test_lost_requests_leave_out_what_an_execute_runs_again(service: Service) -> None:
+def test_lost_event_of_an_execute_comes_back_without_being_resubmitted(service: Service) -> None:
     shop = service.shop
     service.place("order-1")
     shop.back_up()
@@ -410,11 +410,10 @@ def test_lost_requests_leave_out_what_an_execute_runs_again(service: Service) ->
     shop.j.execute(close, "order-1", key="close-1")
     shop.restore()
 
-    listed = service.run("store", "confirm-restored", shop.location, "--dry-run", "--logs", *shop.logs).stdout
-
-    lost = [line for line in listed.splitlines() if line.startswith("lost ")]
-    assert ["close-1" in line for line in lost] == [True, True]
-    assert "Not repeated yet: 1 command, 1 event." in listed
     shop.j.confirm_restored(logs=shop.logs)
+    assert "stock" in service.status(status=1)
+
     service.recover()
+
+    assert "stock" not in service.status(status=1)
     assert [event.data for event in shop.j.read("stock")] == ["reserved"]

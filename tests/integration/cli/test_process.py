@@ -230,6 +230,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "ui",
             "erase",
             "store confirm-restored",
+            "store release",
             "store start-mirror",  # tests/cli/test_mirror.py runs these two beside an open journal.
             "store stop-mirror",
             *need_a_consumer,

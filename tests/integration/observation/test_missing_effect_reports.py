@@ -13,7 +13,7 @@ from tests.support.cli import json_logger, run
 def check_reports(path: Path, *, notice: str, gauges: set[str]) -> None:
     """Check the notice in the command's output and the page, and which gauges are set."""
     status = run("status", path)
-    names = ("needs_operator", "missing_effects", "restore_catching_up")
+    names = ("needs_operator", "missing_effects", "held_streams")
     registry = CollectorRegistry()
     with journal.open(path) as j, mounted(j) as client:
         page = client.get("").raise_for_status().text
@@ -34,15 +34,15 @@ def test_nothing_gives_the_all_clear_until_a_missing_effect_is_acknowledged(tmp_
         j.recover("mails", intents=lambda _: [])
         j.append("orders", "placed", op_id="7")
         j.backup(copy)
+        j.append("orders", "paid", op_id="8")
         j.run_effect("charge", lambda: "paid")
 
     with journal.open(copy) as j:
         j.confirm_restored(logs=[log])
-    check_reports(copy, notice="consumers are catching up", gauges={"missing_effects", "restore_catching_up"})
-    assert "still catching up" in run(*acknowledge).stderr
+    check_reports(copy, notice="unfinished restore", gauges={"missing_effects", "held_streams", "needs_operator"})
+    assert "still holds a stream" in run(*acknowledge).stderr
 
-    with journal.open(copy) as j:
-        j.recover("mails", intents=lambda _: [])
+    assert run("store", "release", copy, "orders", "--reason", "nobody has the request").exit_code == 0
     check_reports(copy, notice="Missing since the restore", gauges={"missing_effects", "needs_operator"})
 
     assert "acknowledged 1 missing effect" in run(*acknowledge).stdout

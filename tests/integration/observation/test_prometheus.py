@@ -70,7 +70,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "effects_to_check": 0,
         "known_duplicates": 0,
         "missing_effects": 0,
-        "restore_catching_up": 0,
+        "held_streams": 0,
         "mirror_problem": 0,
         "timer_late_seconds": 0,
         "timer_streams_pending": 0,

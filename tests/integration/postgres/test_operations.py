@@ -133,7 +133,7 @@ def test_views_match_the_events_the_effects_and_the_outbox(postgres_url: str) ->
 def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
         assert run("store", "restore", "--mark", postgres_url).exit_code == 0
-        with pytest.raises(journal.EffectUnresolvedError, match="restored"):
+        with pytest.raises(journal.EffectUnresolvedError, match="a restore may have lost"):
             j.effect("mail", run=lambda: "sent")
         assert (
             run("store", "confirm-restored", postgres_url, "--without-logs", "--reason", "nothing was lost").exit_code

@@ -158,11 +158,14 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
     (backup / "data.mdb").write_bytes(backed_up.read("backup.mdb"))
 
     run_command("store", "restore", str(backup), location)
-    *_, summary = cli.run_json("store", "confirm-restored", location, "--logs", log, "--dry-run")
-    assert summary["totals"] == {"effect": 3, "event": 2, "command": 1}
+    *losses, _ = cli.run_json("store", "confirm-restored", location, "--logs", log, "--dry-run")
+    assert [loss["lost"] for loss in losses] == ["event", "event"]
 
     # Only the logged effects are then looked up, so one that was missed in the logs would run again.
     run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
+    assert cli.run_json("status", location)[0]["lost_effects"] == 3
+    # The release's program sends new requests as soon as it has repeated the lost ones.
+    run_command("store", "release", location, "--give-up", "--reason", "the program repeats them")
     run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
 
     assert requests_in(provider.read_bytes()) == requests_in(backed_up.read("provider-finished.jsonl"))

@@ -1,9 +1,7 @@
 """After a restore, some requests can be repeated only once the effects of earlier ones have finished."""
 
 import contextlib
-import os
 from collections.abc import Callable
-from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
@@ -70,7 +68,7 @@ class Shop:
         ]
 
 
-def test_seat_that_was_declined_twice_needs_three_rounds(
+def test_seat_that_was_declined_twice_is_held_until_its_last_buyer_is_back(
     new_journal_location: Callable[[], str], tmp_path: Path
 ) -> None:
     log = tmp_path / "old.log"
@@ -88,52 +86,15 @@ def test_seat_that_was_declined_twice_needs_three_rounds(
     shop.take_orders()
     confirmation = run(*confirm, "--reason", "disk failure")
     assert confirmation.exit_code == 0, confirmation.output
-    assert "Not repeated yet: 2 commands, 4 events. Don't admit new requests" in confirmation.stderr
     shop.take_payments()
-    assert run("status", restored).exit_code == 1
 
-    shop.take_orders()
-    shop.take_payments()
-    assert "Not repeated yet: 1 command, 1 event." in run(*confirm, "--dry-run").stdout
-    assert run("status", restored).exit_code == 1
-
-    shop.take_orders()
-    shop.take_payments()
-    assert "Not repeated yet: no events or commands." in run(*confirm, "--dry-run").stdout
+    for _ in ("bob", "cy"):
+        assert run_json("store", "release", restored, "--reason", "resubmitted")[0]["held_streams"] == 1
+        assert run("status", restored).exit_code == 1
+        shop.take_orders()
+        shop.take_payments()
+    assert run_json("store", "release", restored, "--reason", "resubmitted")[0]["held_streams"] == 0
     assert run("status", restored).exit_code == 0
 
     assert original.charges == ["ann", "bob", "cy"]
     assert shop.charges == []
-
-
-def test_confirmation_counts_lost_timer_calls(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
-    log = tmp_path / "old.log"
-    with journal.open(new_journal_location(), logger=json_logger(log)) as j:
-        j.backup(tmp_path / "backup")
-        j.schedule("ann", "expired", op_id="hold", after=timedelta(days=1))
-        j.cancel_timers("ann", op_id="paid")
-    restored = new_journal_location()
-    journal.restore(tmp_path / "backup", restored)
-
-    (report,) = run_json("store", "confirm-restored", restored, "--logs", log, "--reason", "disk failure")
-
-    assert report["not_repeated"] == {"schedule call": 1, "cancel_timers call": 1}
-
-
-@pytest.mark.not_on("win32", reason="needs /dev/fd")
-def test_logs_from_a_pipe_are_applied_instead_of_being_used_up_by_the_count(tmp_path: Path) -> None:
-    log = tmp_path / "old.log"
-    backup = tmp_path / "backup"
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
-        j.backup(backup)
-        j.effect("mail", run=lambda: "sent")
-    reader, writer = os.pipe()
-    os.write(writer, log.read_bytes())
-    os.close(writer)
-
-    with os.fdopen(reader):
-        (report,) = run_json("store", "confirm-restored", backup, "--logs", f"/dev/fd/{reader}", "--reason", "disk")
-
-    assert report["not_repeated"] is None
-    with journal.open(backup, grace=0) as j:
-        assert isinstance(j.effect("mail", run=lambda: "sent again"), journal.Uncertain)

@@ -1,0 +1,114 @@
+"""The section about the streams and consumers that a restore holds."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from typing import Final
+
+from journal._consumers.progress import deferred
+from journal._consumers.repairs import cursor_actions
+from journal._log.cursors import read_row
+from journal._operator.reports import holds
+from journal._operator.reports.holds import Loss
+from journal._restore.lost_work import Holder
+from journal.admin import Status
+from journal.cli import common
+from journal.cli.holds import print_losses
+from journal.cli.sections import print_paragraph, print_section, print_text
+from journal.cli.status.report import Report
+
+_REPEATED: Final = "--reason 'lost in the restore'"
+
+
+def print_held(report: Report, status: Status) -> None:
+    """Print what the held streams and consumers lack, how to bring it back, and how to release them."""
+    print_section(f"Held after the restore ({status.held_streams:,})")
+    losses, is_cut = holds.list_lacking(report.store, report.limit)
+    if losses:
+        print_losses(losses)
+    if is_cut and losses:
+        print_text("... only the oldest are listed; pass --full to see all that is still lost")
+    elif is_cut:
+        print_text(f"The oldest {holds.CHECKED_MAX:,} lost requests are back; pass --full to check the others.")
+    elif not losses:
+        print_text("All lost requests are back.")
+
+    _print_advice(report, losses)
+    if waiting := holds.count_waiting_entries(report.store):
+        print_paragraph(f"Enqueued events that will be appended when their streams are released: {waiting:,}.")
+    _print_releases(report, losses)
+
+
+def release_command(report: Report, holder: Holder) -> str:
+    """Return the command that releases one stream or consumer, whatever it lacks."""
+    name, subject = holder
+    if subject == "consumer":
+        return f"journal store release {report.path} --consumer={_word(name)} --reason checked"
+    return f"journal store release {report.path} {_word(name)} --reason checked"
+
+
+def _print_advice(report: Report, losses: list[Loss]) -> None:
+    commands: dict[str, list[str]] = defaultdict(list)
+    for loss in losses:
+        commands[holds.advice_for(loss)] += _commands_to_repeat(report, loss)
+    for advice, own in commands.items():
+        print_paragraph(advice, *dict.fromkeys(own))
+
+
+def _commands_to_repeat(report: Report, loss: Loss) -> list[str]:
+    """Return the commands that repeat a lost decision, if it can be repeated exactly and without further checks."""
+    name = str(loss["name"])
+    match loss["kind"]:
+        case "skip" | "dismiss":
+            return _skip_commands(report, loss)
+        case "pause":
+            return [report.command("pause", name, _REPEATED)]
+        case "erasure":
+            return [f"journal erase {report.path} --stream={_word(name)} {_REPEATED}"]
+        case "erasure of an effect":  # The name is the text of a key.
+            return [f"journal erase {report.path} --effect={shlex.quote(name)} {_REPEATED}"]
+        case "timer cancellation":
+            return [report.command("cancel-timer", name, f"{_word(str(loss['op_id']))} {_REPEATED}")]
+    return []
+
+
+def _skip_commands(report: Report, loss: Loss) -> list[str]:
+    """Return the steps of a lost skip or dismissal that haven't been repeated yet."""
+    name = str(loss["consumer"])
+    position = holds.current_position(report.store, loss)
+    row = read_row(report.store, name)
+    if position is None or row is None:
+        return []
+    indexes = report.admin._ctx.action_indexes  # noqa: SLF001 - no public call tells whether an event was dismissed
+    index = cursor_actions.read_index(report.store, name, indexes)
+    is_passed = position in index.passed or deferred.has_passed(report.store, name, row, position)
+    is_dismissed = position in index.passed and position not in index.skipped
+
+    options = [] if is_passed else ["--force"]
+    if loss["kind"] == "dismiss" and not is_dismissed:
+        options.append("--dismiss")
+    return [report.command("skip", name, f"{position} {option} {_REPEATED}") for option in options]
+
+
+def _print_releases(report: Report, losses: list[Loss]) -> None:
+    print_paragraph(
+        "To release each stream whose lost requests are all back:",
+        f"journal store release {report.path} --reason resubmitted",
+    )
+    by_name = [release_command(report, _holder_of(loss)) for loss in losses if loss["state"] != "missing"]
+    if by_name:
+        print_paragraph("Release each of these by name, once you have dealt with it:", *dict.fromkeys(by_name))
+    if any(loss["state"] == "missing" for loss in losses):
+        print_paragraph(
+            "If you can't resubmit a request, add its stream's name to the release, or --give-up for all such streams. "
+            "Their effects and timers then run, even if a lost request had cancelled them."
+        )
+
+
+def _holder_of(loss: Loss) -> Holder:
+    return str(loss["name"]), "consumer" if loss["subject"] == "consumer" else "stream"
+
+
+def _word(name: str) -> str:
+    return shlex.quote(common.format_key(name))

@@ -1,0 +1,195 @@
+"""What `journal status` says about held streams, and whether its commands release them."""
+
+import contextlib
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Journal
+from journal.admin import Admin
+from tests.support.cli import json_logger, printed_command, run, run_json
+from tests.support.threads import wait_until
+
+LOG = Path("old.log")
+SIGNED: dict[str, Any] = {"actor": "ann", "reason": "asked"}
+NAMES = ["bob", "--give-up", "it's $(a) `b`", '"quoted"', '["a",1]', "new\nline"]
+
+
+@pytest.fixture
+def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Journal]:
+    monkeypatch.chdir(tmp_path)
+    with journal.open("live", grace=0, logger=json_logger(LOG)) as j:
+        yield j
+
+
+@contextlib.contextmanager
+def confirmed() -> Iterator[Journal]:
+    with journal.open("copy", grace=0) as j:
+        j.confirm_restored(logs=[LOG])
+        yield j
+
+
+def paying(paid: list[str]) -> Callable[[Committed], list[Intent]]:
+    return lambda event: [Intent(event.effect_key("pay"), lambda: paid.append(event.stream), idempotent=False)]
+
+
+def run_printed_commands() -> list[str]:
+    """Run each command of a full status in order, and return their names."""
+    lines = run("status", "copy", "--full").stdout.splitlines()
+    commands = [shlex.split(line)[1:] for line in lines if line.startswith("      journal ")]
+    for command in commands:
+        result = run(*command)
+        assert result.exit_code == 0, (command, result.output)
+    return [command[0] for command in commands]
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name: str) -> None:
+    paid: list[str] = []
+    live.recover(name, intents=paying(paid), start="end")
+    live.backup("copy")
+    lost = live.append(name, 1, op_id="1")
+    Admin(live).skip_event(name, lost.position, force=True, **SIGNED)
+    Admin(live).dismiss_event(name, lost.position, **SIGNED)
+    with confirmed() as j:
+        j.append(name, 1, op_id="1")
+
+    assert run_printed_commands() == ["skip", "skip", "store", "store"]
+
+    with journal.open("copy") as j:
+        assert j.recover(name, intents=paying(paid)).stopped is None
+    assert paid == []
+    assert run("status", "copy").exit_code == 0
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Journal, name: str) -> None:
+    live.append(name, "secret", op_id="1")
+    live.recover(name, intents=lambda _: [], start="end")
+    live.step(("quote", name), lambda: "secret")
+    live.backup("copy")
+    Admin(live).erase_stream(name, **SIGNED)
+    Admin(live).erase_effect(("quote", name), **SIGNED)
+    Admin(live).pause(name, **SIGNED)
+    with confirmed():
+        pass
+
+    assert sorted(run_printed_commands()) == ["erase", "erase", "pause", *4 * ["store"]]
+
+    (status,) = run_json("status", "copy")
+    assert (status["held_streams"], len(status["pauses"])) == (0, 1)
+    assert "secret" not in run("log", "copy", "--json").stdout
+
+
+def test_skip_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
+    live.recover("pay", intents=lambda _: [], start="end")
+    event = live.append("bob", 1, op_id="1")
+    Admin(live).skip_event("pay", event.position, force=True, **SIGNED)
+    live.backup("copy")
+    Admin(live).dismiss_event("pay", event.position, **SIGNED)
+    with confirmed():
+        pass
+
+    assert run(*printed_command(run("status", "copy").stdout, "skip")).exit_code == 0
+
+    assert run_printed_commands() == ["store", "store"]
+    assert run_json("status", "copy")[0]["cursors"][0]["skipped"] == []
+
+
+def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
+    live.backup("copy")
+    live.append("changed", 1, op_id="1")
+    live.append_all("swapped", [("1", 1), ("2", 2)])
+    live.append("reordered", 1, op_id="1")
+    with journal.open("copy") as j:
+        j.append("reordered", 1, op_id="new-id")
+    with confirmed() as j:
+        j.append("changed", 2, op_id="1")
+        j.append_all("swapped", [("2", 2), ("1", 1)])
+
+    status = run("status", "copy").stdout
+
+    for advice in ("A changed request", "is out of order", "under a new ID", "Resubmit each missing"):
+        assert status.count(advice) == 1
+    assert "fire_timer" not in status
+    assert "pass --full" not in status
+    run_printed_commands()
+    assert run("status", "copy").exit_code == 0
+
+
+def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    live.backup("copy")
+    for number in range(12):
+        live.append(f"order-{number}", 1, op_id="1")
+    with confirmed():
+        pass
+    short = run("status", "copy").stdout
+    assert (short.count("order-"), "only the oldest are listed" in short) == (10, True)
+    assert run("status", "copy", "--full").stdout.count("order-") == 12
+
+    monkeypatch.setattr("journal._operator.reports.holds.CHECKED_MAX", 5)
+    with journal.open("copy") as j:
+        for number in range(11):
+            j.append(f"order-{number}", 1, op_id="1")
+    assert "The oldest 5 lost requests are back; pass --full" in run("status", "copy").stdout
+    assert "order-11" in run("status", "copy", "--full").stdout
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_status_prints_the_release_for_the_stream_at_which_recover_has_stopped(live: Journal, name: str) -> None:
+    paid: list[str] = []
+    live.append(name, "ordered", op_id="1")
+    live.append("cy", "ordered", op_id="1")
+    live.backup("copy")
+    live.append(name, "cancelled", op_id="2")
+    with confirmed() as j:
+        assert j.recover("pay", intents=paying(paid), start="beginning").stopped
+
+    section = run("status", "copy").stdout.split("Consumer 'pay'")[1]
+
+    assert "even those of other streams" in section
+    assert run(*printed_command(section, "store release")).exit_code == 0
+    with journal.open("copy", grace=0) as j:
+        assert j.recover("pay", intents=paying(paid)).stopped is None
+    assert paid == [name, "cy"]
+
+
+@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
+    live: Journal, name: str, concurrency: int
+) -> None:
+    live.append("orders", "ordered", op_id="1")
+    live.backup("copy")
+    live.append(name, "restocked", op_id="1")
+    with confirmed() as j:
+
+        def intents(_event: Committed) -> list[Intent]:
+            j.append(name, "reserved", op_id="2")
+            return []
+
+        with j.consumer("stock", intents=intents, start="beginning", concurrency=concurrency):
+            wait_until(lambda: any(cursor.reason == "restored" for cursor in Admin(j).consumers()))
+
+    section = run("status", "copy").stdout.split("Consumer 'stock'")[1]
+
+    assert ("even those of other streams" in section) == (concurrency == 1)
+    assert "journal skip" not in section
+    assert run(*printed_command(section, "store release")).exit_code == 0
+    assert run_json("status", "copy")[0]["held_streams"] == 0
+
+
+def test_release_with_an_unknown_name_changes_nothing(live: Journal) -> None:
+    live.backup("copy")
+    live.append("order-7", 1, op_id="1")
+    with confirmed():
+        pass
+
+    result = run("store", "release", "copy", "order-7", "order7", "--reason", "checked")
+
+    assert (result.exit_code, "no stream named 'order7' is held" in result.stderr) == (2, True)
+    assert run_json("status", "copy")[0]["held_streams"] == 1
