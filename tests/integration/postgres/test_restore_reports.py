@@ -13,6 +13,7 @@ from starlette.testclient import TestClient
 import journal
 import journal.ui
 from journal.admin import Admin
+from tests.integration.ui.support import mounted
 from tests.support import postgres
 from tests.support.cli import json_logger, run, run_json
 from tests.support.postgres import Cluster, sql
@@ -57,12 +58,12 @@ def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[.
     for url in (reader, cluster.url):
         status = run("status", url)
         assert status.exit_code == 1
-        assert re.search("List.*rebuild.*Start.*Repeat.*Confirm.*round.*Admit", " ".join(status.stdout.split()))
-        assert losses(url, log) == ["erasure", "event"]
+        assert re.search("rebuild.*Confirm.*Start.*Resubmit.*Decide.*Acknowledge", " ".join(status.stdout.split()))
+        assert losses(url, log) == ["erasure of an effect", "event"]
     with journal.open(reader, readonly=True) as j:
         client = TestClient(journal.ui.create_app(j, authorize=lambda _: "ann"), base_url="http://localhost")
         page = client.get("/restore").text
-        assert "until a round adds nothing" in page
+        assert "Resubmit the requests" in page
         assert SECRET not in page + client.get("/").text
     sql(cluster.url, "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
     assert run("status", reader).exit_code == 1
@@ -70,12 +71,58 @@ def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[.
 
     for number in range(2):
         assert run("store", "restore", "--mark", cluster.url).exit_code == 0
-        assert losses(reader, log) == ["erasure", "event"]
+        assert losses(reader, log) == ["erasure of an effect", "event"]
         with journal.open(cluster.url, logger=json_logger(log)) as j:
             j.append("bob", 1, op_id=f"new-{number}")
     run_json("store", "confirm-restored", cluster.url, "--logs", log, "--reason", "restored")
     with journal.open(cluster.url, grace=0) as j:
         assert isinstance(j.effect("mail", run=lambda: "sent again"), journal.Uncertain)
+
+
+def test_writer_can_confirm_and_release_but_a_reader_cannot(
+    new_cluster: Callable[..., Cluster], tmp_path: Path
+) -> None:
+    log = tmp_path / "old.log"
+    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+        j.backup(tmp_path / "backup")
+        j.append("ann", 1, op_id="lost")
+    cluster = new_cluster()
+    journal.restore(tmp_path / "backup", cluster.url)
+    reader, writer = add_role(cluster, "reader"), add_role(cluster, "writer")
+
+    assert run("store", "confirm-restored", reader, "--logs", log, "--reason", "restored").exit_code == 2
+    assert run_json("status", reader)[0]["restore_unconfirmed"]
+    assert run("store", "confirm-restored", writer, "--logs", log, "--reason", "restored").exit_code == 0
+
+    refusal = run("store", "release", reader, "ann", "--reason", "checked")
+    assert refusal.exit_code == 2
+    assert "grant_access" in refusal.stderr
+    assert "no stream named 'an' is held" in run("store", "release", writer, "an", "--reason", "checked").stderr
+    with journal.open(reader, readonly=True) as j, mounted(j) as client:
+        assert "1 hold" in client.get("holds").text
+    assert [loss["name"] for loss in run_json("status", reader)[0]["lost"]] == ["ann"]
+
+    assert run_json("store", "release", writer, "ann", "--reason", "checked") == [{"released": 1, "held_streams": 0}]
+    assert run("status", reader).exit_code == 0
+
+
+def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(postgres_url: str, tmp_path: Path) -> None:
+    log = tmp_path / "old.log"
+    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+        j.backup(tmp_path / "backup")
+        j.append("ann", 1, op_id="lost")
+    journal.restore(tmp_path / "backup", postgres_url)
+    with journal.open(postgres_url) as j:
+        j.confirm_restored(logs=[log])
+        with postgres.connect(postgres_url) as connection:
+            j.enqueue(connection, "ann", 2, op_id="new")
+        assert j.drain() == 0
+
+    status = run("status", postgres_url).stdout
+
+    assert "refused" not in status.lower()
+    assert "appended when their streams are released: 1." in status
+    assert run("store", "outbox", postgres_url).exit_code == 0
 
 
 def test_standby_is_a_restore_only_after_its_promotion(new_cluster: Callable[..., Cluster]) -> None:

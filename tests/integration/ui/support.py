@@ -23,6 +23,7 @@ ACTION_PATHS = (
     "duplicate",
     "pause",
     "restore",
+    "holds",
     "consumer",
     "skipped",
     "dismiss",
@@ -46,6 +47,7 @@ PAGES = {
     POISON: "no such mailbox",
     PAUSE: "Pause this consumer",
     "restore": "No restore is waiting",
+    "holds": "Nothing is held",
 }
 """Text that each page shows for the `orders` fixture."""
 
