@@ -66,9 +66,6 @@ class CopyTarget(Protocol):
     def put_rows(self, rows: list[Row]) -> None:
         """Add rows."""
 
-    def raise_level(self, level: int) -> None:
-        """Set the level in the header, unless it is already at least as high."""
-
 
 class Endpoint(Protocol):
     """A location that a journal is moved from or to."""
@@ -163,9 +160,6 @@ def move(source: Endpoint, destination: Endpoint, progress: Progress) -> int:
         source.seal(MoveRow("sealed", token, destination.location))
 
     try:
-        # Read the level again now that the source is sealed. The service may have set its first timer during the first
-        # copy, and the old level would let earlier releases open the target.
-        target.raise_level(_read_headers(source, destination).level)
         with source.read() as reader:
             head = reader.head()
             with progress("copying changes", count_records(reader, head)) as on_progress:

@@ -70,8 +70,7 @@ def release(
 def delay_handler(progress: Progress, failure: Exception, commit_error: Exception) -> Steps[State]:
     """Keep a permanent failure that could not be recorded as handled, and raise `EffectUnresolvedError`.
 
-    The store rejects that record for as long as an older release has the journal open, which can outlast this process.
-    It does accept a release, and the next call turns that into the handled failure.
+    If the store accepts a release instead, the next call turns that into the handled failure.
     """
     released = yield from end_intent(progress, RELEASED, ledger.HANDLER_PENDING, failure)
     text = error_text(commit_error, progress.call.ctx.redact)

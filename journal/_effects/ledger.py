@@ -247,11 +247,7 @@ def advance(
 
 def conclude(state: State | None, entries: Sequence[records.StoredEffectEvent]) -> _store.Write:
     """Act like `advance` for `entries` that end with an outcome, which may be a permanent failure."""
-    write = advance(state, entries, OUTCOME)
-    outcome = entries[-1]
-    if outcome.is_finished_failure or is_failed_compensation(outcome):  # 1.0.0rc6 would send the effect again.
-        write.level = records.TIMERS_LEVEL
-    return write
+    return advance(state, entries, OUTCOME)
 
 
 def state_after(result: _store.Receipt | _store.Conflict) -> State | None:

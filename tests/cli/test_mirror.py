@@ -558,27 +558,6 @@ def test_running_service_obeys_a_start_a_stop_and_another_start(service: Interpr
 
 
 @pytest.mark.slow
-def test_start_is_refused_while_an_earlier_release_writes(service: Interpreter) -> None:
-    service.run("from journal._backends.lmdb import owners; owners.LEVEL = 0")
-    service.run("j = journal.open(path); j.append('orders', 'book', op_id='1')")
-
-    assert "Upgrade every process" in fail("store", "start-mirror", SHOP, MIRROR)
-
-    service.run("j.close()")
-    succeed("store", "start-mirror", SHOP, MIRROR)
-
-
-def test_earlier_release_refuses_a_mirrored_journal_but_opens_its_backup(monkeypatch: pytest.MonkeyPatch) -> None:
-    sell("book")
-    succeed("store", "backup", SHOP, "backup")
-
-    monkeypatch.setattr("journal._backends.lmdb.format.LEVEL", 0)
-
-    assert "level 1" in fail("status", SHOP)
-    assert orders(Path("backup")) == ["book"]
-
-
-@pytest.mark.slow
 def test_killed_first_copy_is_reported_and_can_be_finished(service: Interpreter) -> None:
     items = [f"{number} {'x' * 300_000}" for number in range(12)]
     sell(*items, mirror=None)

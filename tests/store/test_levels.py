@@ -24,7 +24,7 @@ from journal._backends.lmdb.store import LmdbStore
 from journal._store import encode
 
 store = LmdbStore(location)
-header = encode(replace(store.header, level=3))
+header = encode(replace(store.header, level=4))
 store._environment.run(lambda snapshot: snapshot.put(HEADER_KEY, header), write=True)
 store.close()
 """
@@ -43,7 +43,7 @@ def location(new_journal_location: Callable[[], str]) -> str:
 def raise_level(location: str) -> None:
     """Do what a later release does in another process."""
     if is_postgres_url(location):
-        sql(location, "UPDATE header SET level = 3")
+        sql(location, "UPDATE header SET level = 4")
         return
     with contextlib.closing(Interpreter()) as later:
         later.run(f"location = {location!r}{RAISE_LOCAL_LEVEL}")
@@ -61,7 +61,7 @@ def test_higher_level_is_refused(location: str, tmp_path: Path) -> None:
     ]
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match=r"level 3 of format 8\. Upgrade effect-journal"):
+        with pytest.raises(UnsupportedFormatError, match=r"level 4 of format 8\. Upgrade effect-journal"):
             call()
 
     assert not (tmp_path / "target").exists()
@@ -82,7 +82,7 @@ def test_level_that_is_raised_just_before_the_owner_registers_is_refused(
     with pytest.raises(UnsupportedFormatError) as caught:
         journal.open(location)
 
-    assert caught.value.level == 3
+    assert caught.value.level == 4
 
 
 def test_open_waits_for_a_transaction_that_raises_the_level(postgres_url: str, postgres_server: str) -> None:
@@ -92,7 +92,7 @@ def test_open_waits_for_a_transaction_that_raises_the_level(postgres_url: str, p
 
     with ThreadPoolExecutor(1) as pool:
         with connect(postgres_server) as later, later.transaction():
-            later.execute(f"UPDATE {schema}.header SET level = 3")
+            later.execute(f"UPDATE {schema}.header SET level = 4")
             opening = pool.submit(journal.open, postgres_url)
             wait_until(lambda: opening.done() or sql(postgres_url, waiting))
 

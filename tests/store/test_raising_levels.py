@@ -1,4 +1,4 @@
-"""A write can raise the journal's level, which nothing lowers again."""
+"""This release raises a journal's level before it writes, which keeps earlier releases out."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -8,34 +8,55 @@ from typing import Any
 import pytest
 
 import journal
+from journal._backends.lmdb.headroom import Headroom
 from journal._backends.lmdb.store import LmdbStore
-from journal._format.records import TIMERS_LEVEL
+from journal._format.records import LEVEL
 from journal._runtime.handle import import_postgres, is_postgres_url
-from journal._runtime.locations import move
+from journal._runtime.locations import migrate, move
 from journal._store import MIRROR_KEY
-from journal.admin import Admin
-from journal.errors import CorruptRecordError, JournalBusyError
-from tests.support.cli import json_logger, run
-from tests.support.interpreter import Interpreter
-from tests.support.levels import ROW_KEY, write_at_level
-from tests.support.postgres import sql
-from tests.support.trips import COMPENSATED, Agency
+from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
+from tests.support.cli import run
+from tests.support.interpreter import Interpreter, InterpreterError
+from tests.support.postgres import Cluster, sql, with_schema
+from tests.support.releases import RC6, Fixture
+
+BECOME_EARLIER_RELEASE = """
+from journal._backends.lmdb import format, levels, owners, store
+from journal._backends.lmdb.mirror import control
+
+for module in format, levels, owners, store, control:
+    module.LEVEL = 2
+owners._FIRST_ID = 0
+
+if location.startswith("postgresql:"):
+    from journal._backends.postgres import levels, owners, schema
+
+    owners.LEVEL = schema.LEVEL = 2
+    levels.raise_level = lambda *_: None
+"""
 
 pytestmark = pytest.mark.slow
 
+needs_mirrors = pytest.mark.not_on("win32", reason="there are no mirrors")
+
 
 @pytest.fixture
-def location(new_journal_location: Callable[[], str]) -> str:
-    location = new_journal_location()
-    with journal.open(location) as j:
-        j.append("orders", "book", op_id="1")
+def old() -> Iterator[Interpreter]:
+    """Provide a process for the earlier release."""
+    with contextlib.closing(Interpreter()) as process:
+        yield process
+
+
+@pytest.fixture
+def location(new_journal_location: Callable[[], str], old: Interpreter) -> str:
+    return create_with(old, new_journal_location())
+
+
+def create_with(old: Interpreter, location: str, mirror: str | None = None) -> str:
+    """Let a process act as an earlier release, and create a journal with one event."""
+    old.run(f"location = {location!r}{BECOME_EARLIER_RELEASE}")
+    old.run(f"with journal.open(location, mirror={mirror!r}, create=True) as j: j.append('orders', 'book', op_id='1')")
     return location
-
-
-@pytest.fixture
-def other() -> Iterator[Interpreter]:
-    with contextlib.closing(Interpreter()) as other:
-        yield other
 
 
 def level_of(location: str | Path) -> int:
@@ -45,195 +66,203 @@ def level_of(location: str | Path) -> int:
         return store.header.level
 
 
-def open_as_earlier_release(process: Interpreter, location: str) -> None:
-    store = "postgres" if is_postgres_url(location) else "lmdb"
-    process.run(f"import journal; from journal._backends.{store} import owners; owners.LEVEL = 1")
-    process.run(f"j = journal.open({location!r}); j.append('orders', 'pen', op_id='2')")
+def open_and_close(location: str) -> None:
+    journal.open(location).close()
 
 
+def create_or_migrate(location: str) -> None:
+    migrate(location, create=True)
+
+
+in_both_ways = pytest.mark.parametrize("upgrade", [open_and_close, create_or_migrate])
+
+
+@in_both_ways
+def test_new_journal_has_the_level(new_journal_location: Callable[[], str], upgrade: Callable[[str], None]) -> None:
+    location = new_journal_location()
+
+    upgrade(location)
+
+    assert level_of(location) == LEVEL
+
+
+@in_both_ways
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_level_stays_until_the_earlier_release_has_ended(location: str, other: Interpreter, is_killed: bool) -> None:
-    open_as_earlier_release(other, location)
+def test_level_stays_until_the_earlier_release_has_ended(
+    location: str, old: Interpreter, upgrade: Callable[[str], None], is_killed: bool
+) -> None:
+    old.run("j = journal.open(location)")
 
-    with journal.open(location) as j:
-        with pytest.raises(JournalBusyError, match="Upgrade or stop that process"):
-            write_at_level(j)
-        assert j._store.get([ROW_KEY]) == [None]
-    assert level_of(location) == 0
+    for number in 2, 3:  # At first, the old process hasn't written anything.
+        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
+            upgrade(location)
+        old.run(f"j.append('orders', 'pen', op_id='{number}')")
+    assert level_of(location) < LEVEL
 
     if is_killed:
-        other.close()
+        old.close()
     else:
-        other.run("j.close()")
-    with journal.open(location) as j:
-        write_at_level(j)
-    assert level_of(location) == TIMERS_LEVEL
+        old.run("j.close()")
+    upgrade(location)
+
+    assert level_of(location) == LEVEL
+
+
+def test_earlier_release_is_kept_out_by_a_writer_but_not_by_a_reader(
+    location: str, old: Interpreter, tmp_path: Path
+) -> None:
+    with journal.open(location, readonly=True) as j:
+        j.backup(tmp_path / "backup")
+    old.run("journal.open(location).close()")
+
+    open_and_close(location)
+
+    with pytest.raises(InterpreterError, match=r"UnsupportedFormatError.*level 3"):
+        old.run("journal.open(location)")
+
+
+def test_restored_and_moved_copies_have_the_level(
+    location: str, old: Interpreter, new_journal_location: Callable[[], str], tmp_path: Path
+) -> None:
+    restored, moved = new_journal_location(), new_journal_location()
+    old.run(f"with journal.open(location) as j: j.backup({str(tmp_path / 'backup')!r})")
+
+    journal.restore(tmp_path / "backup", restored)
+    open_and_close(restored)
+    move(location, moved)
+
+    assert level_of(restored) == level_of(moved) == LEVEL
 
 
 def test_earlier_release_that_opens_during_the_raise_undoes_it(
-    postgres_url: str, other: Interpreter, monkeypatch: pytest.MonkeyPatch
+    postgres_url: str, old: Interpreter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def list_owners_too_early(*_: object) -> list[object]:
-        open_as_earlier_release(other, postgres_url)
+        old.run("j = journal.open(location)")
         return []
 
+    create_with(old, postgres_url)
+    monkeypatch.setattr(import_postgres("owners"), "read_owners", list_owners_too_early)
+
+    with pytest.raises(JournalBusyError, match="has just opened it"):
+        journal.open(postgres_url)
+
+    assert level_of(postgres_url) < LEVEL
+
+
+def test_earlier_release_that_died_on_another_host_must_be_retired(postgres_url: str, old: Interpreter) -> None:
+    create_with(old, postgres_url)
+    sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, ''); UPDATE header SET silent_after = '0'")
+    with pytest.raises(JournalBusyError, match="journal store owners retire URL 0000000000000007"):
+        journal.open(postgres_url)
+
+    assert run("store", "owners", "retire", postgres_url, "0000000000000007").exit_code == 0
+    open_and_close(postgres_url)
+
+    assert level_of(postgres_url) == LEVEL
+
+
+def test_raise_that_a_failover_has_lost_is_repeated_before_the_next_write(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
-        monkeypatch.setattr(import_postgres("owners"), "read_owners", list_owners_too_early)
-        with pytest.raises(JournalBusyError, match="has just opened it"):
-            write_at_level(j)
-
-    assert level_of(postgres_url) == 0
-
-
-def test_earlier_release_that_died_on_another_host_must_be_retired(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
-        sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, '')")
-        with pytest.raises(JournalBusyError, match="journal store owners retire URL 0000000000000007"):
-            write_at_level(j)
-
-        sql(postgres_url, "UPDATE header SET silent_after = '0'")
-        run("store", "owners", "retire", postgres_url, "0000000000000007")
-        write_at_level(j)
-
-
-def test_raise_that_a_failover_has_lost_is_repeated(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
-        write_at_level(j)
-        write_at_level(j)
-        sql(postgres_url, "UPDATE header SET level = 0, timeline = 'another'")
-
-        write_at_level(j)
-
-    assert level_of(postgres_url) == TIMERS_LEVEL
-
-
-def test_level_survives_maintenance_and_copies(
-    location: str, new_journal_location: Callable[[], str], tmp_path: Path
-) -> None:
-    restored = new_journal_location()
-    with journal.open(location) as j:
-        write_at_level(j)
-        j.vacuum()
-        j.backup(tmp_path / "backup")
-    journal.restore(tmp_path / "backup", restored)
-    move(restored, tmp_path / "moved")
-    with journal.open(tmp_path / "moved") as j:
-        j.reindex()
-
-    assert level_of(tmp_path / "moved") == TIMERS_LEVEL
-
-
-@pytest.mark.parametrize("is_interrupted", [False, True])
-def test_level_that_is_raised_during_a_move_reaches_the_target(
-    location: str, new_journal_location: Callable[[], str], other: Interpreter, is_interrupted: bool
-) -> None:
-    target = new_journal_location()
-
-    @contextlib.contextmanager
-    def progress(step: str, _: int | None) -> Iterator[Any]:
-        yield lambda _: None
-        if step == "copying":
-            other.run("import journal; from tests.support.levels import write_at_level")
-            other.run(f"with journal.open({location!r}) as j: write_at_level(j)")
-            if is_interrupted:
-                raise InterruptedError
-
-    try:
-        move(location, target, progress)
-    except InterruptedError:
-        move(location, target)
-
-    assert level_of(target) == TIMERS_LEVEL
-
-
-@pytest.mark.not_on("win32", reason="there are no mirrors")
-@pytest.mark.parametrize("is_mirror_first", [False, True])
-def test_level_survives_the_start_restore_and_removal_of_a_mirror(
-    tmp_path: Path, other: Interpreter, is_mirror_first: bool
-) -> None:
-    path, mirror = str(tmp_path / "shop"), tmp_path / "mirror"
-    mirror.mkdir()
-    with journal.open(path, mirror=mirror if is_mirror_first else None, create=True) as j:
-        write_at_level(j)
         j.append("orders", "book", op_id="1")
-        other.run(f"import journal; journal.open({path!r}, mirror={str(mirror)!r}).close()")
+        sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, '')")
+        sql(postgres_url, "UPDATE header SET level = 2, timeline = 'another'")
+
+        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
+            j.append("orders", "pen", op_id="2")
+        assert j.sequence("orders") == 1
+
+        sql(postgres_url, "UPDATE heartbeats SET ended_at = now() WHERE owner = 7")
         j.append("orders", "pen", op_id="2")
 
+    assert level_of(postgres_url) == LEVEL
+
+
+@pytest.mark.postgres
+def test_role_that_does_not_own_the_schema_needs_the_routines_of_rc7(
+    new_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    owner = with_schema(new_cluster().url, "journal")
+    service = owner.replace("postgres@", "service:secret@")
+    Fixture(RC6, "defaults", "postgres").load(owner, tmp_path)
+    sql(owner, "CREATE ROLE service LOGIN PASSWORD 'secret'; CALL grant_access('service', 'writer')")
+
+    with pytest.raises(PermissionError, match="journal store migrate"):
+        journal.open(service)
+
+    sql(owner, run("store", "migrate", owner, "--sql").stdout)  # The script replaces only the routines.
+    open_and_close(service)
+
+    assert level_of(owner) == LEVEL
+
+
+def test_journal_without_any_space_opens_and_its_first_write_raises_the_level(
+    tmp_path: Path, old: Interpreter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def find_no_space(*_: Any) -> None:
+        raise JournalFullError(path, "the disk has no space")
+
+    path = create_with(old, str(tmp_path / "shop"))
+    monkeypatch.setattr(Headroom, "admit", find_no_space)
+    with journal.open(path) as j:
+        assert j.sequence("orders") == 1
+        monkeypatch.undo()
+        old.run("j = journal.open(location)")
+        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
+            j.append("orders", "pen", op_id="2")
+
+        old.run("j.close()")
+        j.append("orders", "pen", op_id="2")
+
+    assert level_of(path) == LEVEL
+
+
+@needs_mirrors
+@in_both_ways
+def test_level_reaches_the_mirror_and_survives_its_removal(
+    tmp_path: Path, old: Interpreter, upgrade: Callable[[str], None]
+) -> None:
+    mirror = tmp_path / "mirror"
+    mirror.mkdir()
+    path = create_with(old, str(tmp_path / "shop"), str(mirror))
+
+    upgrade(path)
+    with journal.open(path) as j:
+        j.append("orders", "pen", op_id="2")
     journal.restore(mirror, tmp_path / "restored")
     assert run("store", "stop-mirror", path, "--forget").exit_code == 0
 
     for location in path, tmp_path / "restored":
-        assert level_of(location) == TIMERS_LEVEL
+        assert level_of(location) == LEVEL
         with journal.open(location) as j:
             assert j.sequence("orders") == 2
 
 
-def test_declined_charge_waits_for_the_earlier_release_and_survives_a_restart(
-    location: str, other: Interpreter
-) -> None:
-    open_as_earlier_release(other, location)
-    with journal.open(location) as j:
-        agency = Agency(j)
-        agency.order()
-        agency.decline()
-        for _ in range(2):
-            assert "Upgrade or stop that process" in str(agency.recover(stream="trip-1").stopped)
-    assert (level_of(location), agency.handled) == (0, [])
-    assert "could not be recorded as handled yet" in run("status", location).stdout
-
-    other.run("j.close()")
-    with journal.open(location) as agency.j:
-        assert agency.stop_reason(stream="trip-1") is None
-
-    assert (agency.requests, agency.lookups) == (COMPENSATED, [])
-    assert [error.reason for error in agency.handled] == ["Declined: no funds"]
-    assert level_of(location) == TIMERS_LEVEL
-
-
-@pytest.mark.parametrize("is_declined", [False, True])
-def test_only_a_handled_failure_raises_the_level_even_in_the_old_logs(
-    new_journal_location: Callable[[], str], tmp_path: Path, is_declined: bool
-) -> None:
-    live, restored, log = new_journal_location(), new_journal_location(), tmp_path / "old.log"
-    with journal.open(live, logger=json_logger(log)) as j:
-        agency = Agency(j)
-        agency.order()
-        j.backup(tmp_path / "backup")
-        if is_declined:
-            agency.decline()
-        agency.recover()
-
-    journal.restore(tmp_path / "backup", restored)
-    with journal.open(restored) as j:
-        j.confirm_restored(logs=[log])
-
-    assert level_of(live) == level_of(restored) == (TIMERS_LEVEL if is_declined else 0)
-
-
-def test_acknowledging_a_missing_effect_raises_the_level(tmp_path: Path) -> None:
-    copy, log = str(tmp_path / "copy"), tmp_path / "old.log"
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
-        j.backup(copy)
-        j.run_effect("charge", lambda: "paid")
-    with journal.open(copy) as j:
-        j.confirm_restored(logs=[log])
-        Admin(j).acknowledge("another key", actor="ann", reason="refunded")
-    assert level_of(copy) == 0
-
-    with journal.open(copy) as j:
-        Admin(j).acknowledge("charge", actor="ann", reason="refunded")
-
-    assert level_of(copy) == TIMERS_LEVEL
-
-
-@pytest.mark.not_on("win32", reason="there are no mirrors")
-def test_corrupt_key_does_not_turn_the_mirror_off_at_a_higher_level(tmp_path: Path) -> None:
+@needs_mirrors
+def test_mirror_is_not_started_while_an_earlier_release_has_the_journal_open(tmp_path: Path, old: Interpreter) -> None:
     mirror = tmp_path / "mirror"
     mirror.mkdir()
-    with journal.open(tmp_path / "shop", mirror=mirror, create=True) as j:
-        write_at_level(j)
+    path = create_with(old, str(tmp_path / "shop"))
+    old.run("j = journal.open(location)")
+
+    assert "Stop every process of that release" in run("store", "start-mirror", path, mirror).output
+    assert list(mirror.iterdir()) == []
+
+    old.run("j.close()")
+    assert run("store", "start-mirror", path, mirror).exit_code == 0
+    assert level_of(path) == LEVEL
+
+
+@needs_mirrors
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_corrupt_key_does_not_turn_the_mirror_off(tmp_path: Path, old: Interpreter, is_upgraded: bool) -> None:
+    mirror = tmp_path / "mirror"
+    mirror.mkdir()
+    path = create_with(old, str(tmp_path / "shop"), str(mirror))
+    if is_upgraded:
+        open_and_close(path)
     data = tmp_path / "shop" / "data.mdb"
     data.write_bytes(data.read_bytes().replace(MIRROR_KEY, MIRROR_KEY[:-1] + b"s"))
 
     with pytest.raises(CorruptRecordError):
-        journal.open(tmp_path / "shop")
+        journal.open(path)

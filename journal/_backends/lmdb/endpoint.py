@@ -28,7 +28,7 @@ from journal._backends.lmdb.mirror.control import MirrorControl
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._backends.verify import LogItem
-from journal._format.records import Header, MoveRow, OperationRecord
+from journal._format.records import LEVEL, Header, MoveRow, OperationRecord
 from journal._support import system
 from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
@@ -66,11 +66,12 @@ class LmdbEndpoint:
         target = self._store.exclude_others()
         found = self.read_mark()
         self._store.refuse_mirror("moved")
-        # The source's level may have been raised since an earlier attempt at this move.
+        # An earlier attempt at this move may have left the target with another level than the source has.
         is_same_journal = replace(self._store.header, level=header.level) == header
         if not is_same_journal or found is None or found.state != "incoming":
             raise transfer.occupied(self.location)
         self._require_mark(earlier or mark)
+        target.raise_level()
         target.put_mark(mark)
         return target
 
@@ -124,6 +125,12 @@ def mark_restored(directory: str, at: int) -> bool:
         had_mirror = store.has_mirror()
         store.mark_restored(at)
         return had_mirror
+
+
+def raise_level(directory: str) -> None:
+    """Keep earlier releases out of a journal, without making any other change."""
+    with contextlib.closing(_OperatorStore(directory)) as store:
+        store.raise_level()
 
 
 @contextlib.contextmanager
@@ -197,8 +204,8 @@ class _LmdbTarget:
         ]
         self._write(Snapshot.put_rows, items)
 
-    def raise_level(self, level: int) -> None:
-        self._write(levels.raise_to, level)
+    def raise_level(self) -> None:
+        self._write(partial(levels.save, level=LEVEL, has_mirror=False))
 
     def put_mark(self, mark: MoveRow) -> None:
         self.put_rows([_store.Row(_store.MOVE_KEY, 0, value=_store.encode(mark))])

@@ -8,35 +8,30 @@ from journal._backends.lmdb import owners, paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.format import HEADER_KEY, decode_header
 from journal._backends.lmdb.reader import Snapshot
+from journal._format.records import LEVEL, Header
 from journal._store import encode
 from journal.errors import JournalBusyError
 
 
-def read(snapshot: Snapshot) -> int:
-    """Return the journal's level."""
-    return decode_header("", snapshot.header()).level
+def read_header(snapshot: Snapshot) -> Header:
+    """Return the journal's header."""
+    return decode_header("", snapshot.header())
 
 
-def save(snapshot: Snapshot, level: int) -> None:
-    """Set the journal's level."""
-    header = decode_header("", snapshot.header())
-    snapshot.put(HEADER_KEY, encode(replace(header, level=level)))
+def save(snapshot: Snapshot, level: int, *, has_mirror: bool) -> None:
+    """Set the journal's level, and record whether it has a mirror."""
+    snapshot.put(HEADER_KEY, encode(replace(read_header(snapshot), level=level, has_mirror=has_mirror)))
 
 
-def raise_to(snapshot: Snapshot, level: int) -> None:
-    """Set the journal's level, unless it is already at least as high."""
-    if read(snapshot) < level:
-        save(snapshot, level)
-
-
-def find_refusal(snapshot: Snapshot, environment: Environment, level: int) -> JournalBusyError | None:
-    """Return the error for a write that needs `level`, if a process of an earlier release is in the way.
+def check_no_earlier_release(snapshot: Snapshot, environment: Environment) -> None:
+    """Raise `JournalBusyError` if the level has yet to be raised, and a process of an earlier release is in the way.
 
     That process may be running an effect. If we raised the level now, its next commit would fail on the changed header,
     and the effect's outcome would be lost.
     """
-    pid = owners.find_below_level(snapshot, environment.descriptors[paths.OWNERS_FILE], level)
-    if pid is None:
-        return None
-    reason = "an earlier release, which doesn't know timers, sagas or acknowledged losses, is being run on it"
-    return JournalBusyError(environment.directory, pid, reason, "upgrade or stop that process, then retry")
+    descriptor = environment.descriptors[paths.OWNERS_FILE]
+    if read_header(snapshot).level < LEVEL and owners.has_earlier_release(descriptor):
+        pid = owners.find_earlier_release(snapshot, descriptor)
+        reason = "an earlier release of effect-journal is being run on it"
+        advice = "stop every process of that release, then retry"
+        raise JournalBusyError(environment.directory, pid, reason, advice)

@@ -14,12 +14,11 @@ from operator import attrgetter
 from typing import Any, BinaryIO, Final, cast
 
 import lmdb
-from msgspec.structs import replace
 
 from journal import _store
 from journal._backends import former_jobs
 from journal._backends.gaps import decide_gap
-from journal._backends.lmdb import backup, locking, owners, pages, paths, vacuum, verify
+from journal._backends.lmdb import backup, levels, locking, owners, pages, paths, vacuum, verify
 from journal._backends.lmdb.environment import Environment, SharedEnvironment, fork_lock, open_private
 from journal._backends.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
 from journal._backends.lmdb.headroom import Headroom
@@ -29,7 +28,7 @@ from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.lmdb.writer import LmdbBatch
 from journal._backends.transfer import check_usable
 from journal._format.chain import first_link
-from journal._format.records import FORMAT_VERSION, MIRROR_LEVEL, Header, MoveRow, RestoredRow
+from journal._format.records import FORMAT_VERSION, LEVEL, Header, MoveRow, RestoredRow
 from journal._support import files, locks, system
 from journal._support.generics import T
 from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
@@ -57,7 +56,7 @@ class LmdbStore(_store.Store):
 
     restored_at = 0
     allows_move = False  # whether a sealed or incoming journal can be opened
-    prepares_commits = True  # whether opening for writing checks the mirror, and appends the gap of a restored copy
+    prepares_commits = True  # whether opening for writing checks the mirror, raises the level and appends a gap
     mirror_warning: str | None = None  # why the option `mirror` does not protect the journal
     # Every public call reads this, and `attrgetter` runs no Python code.
     closed_reason = cast("str | None", property(attrgetter("_environment.closed_reason")))
@@ -101,7 +100,7 @@ class LmdbStore(_store.Store):
                             "create its journal once with `journal store migrate --create PATH`"
                         )
                         raise FileNotFoundError(errno.ENOENT, message, directory)
-                    header = Header(FORMAT_VERSION, os.urandom(16).hex(), clock())
+                    header = Header(FORMAT_VERSION, os.urandom(16).hex(), clock(), LEVEL)
                     self.is_new = create_journal(directory, first_rows(header), wait_timeout)
                 self._open(mirror)
         except BaseException:
@@ -133,7 +132,7 @@ class LmdbStore(_store.Store):
         self.header = decode_header(directory, self._header_bytes)
         former_jobs.check(self, directory)
         self.journal_id = self.header.journal_id
-        self._may_have_mirror = mirror is not None or self.header.level >= MIRROR_LEVEL
+        self._may_have_mirror = mirror is not None or mirror_setting.may_exist(self.header)
         restore = None
         try:
             moved, row = self.get([_store.MOVE_KEY, _store.RESTORED_KEY])
@@ -155,11 +154,19 @@ class LmdbStore(_store.Store):
             self.mirror_warning = self.mirror_control().require(mirror)
         elif self._may_have_mirror and self.has_mirror():
             self.mirror_control().check()
+        # A full or corrupt journal must still open. Each of its commits then tries again to raise the level.
+        with contextlib.suppress(JournalFullError, CorruptRecordError):
+            self.raise_level()
         if restore is not None and restore.lacks_gap(self.head()):
-            self._append_gap(restore)
+            self._commit_one(_store.Decision(partial(decide_gap, restore, self._clock())))
 
-    def _append_gap(self, restore: RestoredRow) -> None:
-        pending = _store.Pending(_store.Decision(partial(decide_gap, restore, self._clock())))
+    def raise_level(self) -> None:
+        """Keep earlier releases out from now on. Raise `JournalBusyError` if one has the journal open for writing."""
+        if self.header.level < LEVEL:
+            self._commit_one(_store.Write())  # Any commit raises the level.
+
+    def _commit_one(self, request: _store.Write | _store.Decision) -> None:
+        pending = _store.Pending(request)
         self.commit(lambda: [pending], time.monotonic() + self._wait_timeout)
         if isinstance(pending.result, BaseException):
             raise pending.result
@@ -315,7 +322,9 @@ class LmdbStore(_store.Store):
         if self._may_have_mirror and not self._mirror.begin(snapshot):
             return False
         batch.head, batch.link = head, link
-        batch.apply(snapshot, environment)
+        batch.apply(snapshot)
+        if self.header.level < LEVEL:
+            self._add_level(snapshot, batch)
         if batch.head == head:
             # Don't cache this tail. If our transaction is empty, LMDB gives its ID to the next commit, which may be
             # another process's. We would take that commit for ours, and append at a stale head.
@@ -331,6 +340,14 @@ class LmdbStore(_store.Store):
         if snapshot.changes:
             self._mirror.append(snapshot, batch.writers)
         return True
+
+    def _add_level(self, snapshot: Snapshot, batch: LmdbBatch) -> None:
+        """Raise the level in a batch's transaction, so that the change also reaches the mirror."""
+        levels.check_no_earlier_release(snapshot, self._environment)
+        levels.save(snapshot, LEVEL, has_mirror=mirror_setting.exists(snapshot))
+        batch.touched += 1
+        if not batch.writers:
+            batch.writers[_store.SpaceClass.CLEANUP] = []
 
     def _is_committed(self, batch: LmdbBatch) -> bool:
         """Find out whether a commit that raised took effect. The writer lock is still held."""
@@ -418,22 +435,25 @@ class LmdbStore(_store.Store):
         """Disable the handle if the file now holds another journal, or an older state of this one."""
         header = snapshot.header()
         is_same_journal = header == self._header_bytes
-        if header and not is_same_journal and self._differs_only_in_level(header):
+        if header and not is_same_journal and self._has_same_identity(header):
             is_same_journal = True
+            self.header = decode_header(self.location, header)
             # Never reset this. A backup's thread can get here with a snapshot from before another process started the
             # mirror. If it cleared the flag, our next commit could bypass the mirror.
-            self._may_have_mirror = True
+            if mirror_setting.may_exist(self.header):
+                self._may_have_mirror = True
             self._header_bytes = header
         if not is_same_journal or snapshot.head() < known_head:
             self._environment.closed_reason = f"its {paths.DATA_FILE} was overwritten while open"
             raise JournalClosedError(self.location, self._environment.closed_reason)
 
-    def _differs_only_in_level(self, header: bytes) -> bool:
-        """Return whether a header is this journal's, apart from its level."""
+    def _has_same_identity(self, header: bytes) -> bool:
+        """Return whether a header is this journal's, apart from its level and its mirror."""
         try:
-            return replace(decode_header(self.location, header), level=self.header.level) == self.header
+            found = decode_header(self.location, header)
         except UnsupportedFormatError:
             return False
+        return (found.journal_id, found.created_at) == (self.header.journal_id, self.header.created_at)
 
     # The mirror
 

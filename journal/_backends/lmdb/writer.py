@@ -10,8 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from journal import _store
-from journal._backends.lmdb import format as lmdb_format, levels, ranges
-from journal._backends.lmdb.environment import Environment
+from journal._backends.lmdb import format as lmdb_format, ranges
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.rewrites import Rewrites, read_plan
 from journal._format.chain import chain
@@ -48,7 +47,7 @@ class LmdbBatch(msgspec.Struct):
     _log: list[Item] = []
     _changes: dict[bytes, bytes] = {}  # an empty value deletes the row
 
-    def apply(self, snapshot: Snapshot, environment: Environment) -> None:
+    def apply(self, snapshot: Snapshot) -> None:
         """Apply each write whose `guards` match the current rows, and add the result of every write to `results`."""
         keys: list[bytes] = []
         for pending in self.pendings:
@@ -83,13 +82,6 @@ class LmdbBatch(msgspec.Struct):
                     self.results.append((pending, _store.Conflict.of(write, snapshot.get(list(write.guards)))))
                     break
             else:
-                if write.level and levels.read(snapshot) < write.level:
-                    if refusal := levels.find_refusal(snapshot, environment, write.level):
-                        self.results.append((pending, refusal))
-                        cache.clear()  # Later decisions must not build on this write.
-                        continue
-                    levels.save(snapshot, write.level)
-                    self.touched += 1
                 if write.records or write.rows or write.rewrites:
                     self.writers.setdefault(write.space_class, []).append(pending)
                 self.results.append((pending, self._stage(write, snapshot, known)))

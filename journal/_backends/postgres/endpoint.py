@@ -91,6 +91,7 @@ class PostgresEndpoint:
         schema.open_schema(self._client, readonly=False, create=True)
         self._write(_DELETE_UNUSED_SECRET, None)
         self._step("receive", mark, earlier=earlier, journal_id=header.journal_id, created_at=header.created_at)
+        self._write(schema.PREAMBLE + levels.UPDATE_LEVEL + "COMMIT;", None)
         self._received = mark
         return self
 
@@ -164,9 +165,6 @@ class PostgresEndpoint:
             for row in rows
         ]
         self._step("put_rows", puts=puts)
-
-    def raise_level(self, level: int) -> None:
-        self._write(schema.PREAMBLE + levels.UPDATE_LEVEL.format(level=level) + "COMMIT;", None)
 
     def _step(self, name: str, mark: MoveRow | None = None, *, earlier: MoveRow | None = None, **fields: Any) -> None:
         marks = {"mark": mark and to_hex(encode(mark)), "earlier": earlier and to_hex(encode(earlier))}

@@ -1,8 +1,8 @@
-"""Creates a schema, or replaces the older routines of an existing one."""
+"""Creates a schema, or raises the level of an existing one and replaces its older routines."""
 
 from __future__ import annotations
 
-from journal._backends.postgres import schema
+from journal._backends.postgres import levels, schema
 from journal._backends.postgres.client import Client, StatementError
 from journal._backends.postgres.url import parse_url
 
@@ -14,8 +14,10 @@ def migrate(url: str) -> tuple[int, bool]:
         header = schema.read_header(client)
         if header is None:
             schema.create_schema(client)
+            levels.raise_level(client, schema.read_header(client))
             return 0, False
         schema.check_format(client, header)
+        levels.raise_level(client, header)
         is_outdated = schema.has_old_routines(header)
         if is_outdated:
             schema.run_migration(client)

@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 import msgspec
 
 from journal._backends.lmdb.endpoint import write_backup
-from journal._backends.postgres import owners
+from journal._backends.postgres import levels, owners
 from journal._backends.postgres.binary import to_array, to_jsonb
 from journal._backends.postgres.client import LEVEL_TOO_HIGH, REPLY_SECONDS, Client, StatementError
 from journal._backends.postgres.decisions import Results, first_queries
@@ -65,6 +65,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
         connect: Callable[[], Any] | None = None,
         readonly: bool = False,
         create: bool = False,
+        raises_level: bool = True,
         wait_timeout: float,
     ) -> None:
         self.client = client = Client(parse_url(url, schema, failover, fsync), connect, readonly=readonly)
@@ -80,6 +81,8 @@ class PostgresStore(QueryReader, BatchReader, Store):
             self.has_old_routines = has_old_routines(header)
             check_usable(self.location, read_move(client))
             client.retry_seconds = wait_timeout  # Until here, a wrong address fails at once.
+            if raises_level and not readonly:
+                levels.raise_level(client, header)
             self.session = ServerSession(client, self.journal_id, readonly=readonly)
             # With one connection for commits and one for heartbeats, a handle uses at most four. Each listener adds
             # one.

@@ -33,7 +33,7 @@ from journal._backends.postgres.client import (
     StatementError,
 )
 from journal._backends.postgres.decisions import DECISIONS_MAX, DecisionReader, DependencyError, Results, prefetch
-from journal._backends.postgres.levels import Levels
+from journal._backends.postgres.levels import raise_level
 from journal._backends.postgres.listener import EVENT
 from journal._backends.postgres.owners import Heartbeat
 from journal._backends.postgres.session import COMMIT, ServerSession, Witness
@@ -90,7 +90,6 @@ class Writer:
         self._location = session.client.address.location
         self._heartbeat = heartbeat
         self._owner = heartbeat.owner
-        self._levels = Levels(session)
         self.is_full = False
         self._notices_resume_at = -math.inf
         self._number = 0
@@ -110,6 +109,9 @@ class Writer:
                 # could see our new intent, find its owner silent, and take over a running effect.
                 with self._session.client.public_errors():
                     self._session.client.retry(self._heartbeat.send)
+                # It may also have undone the raising of the level, which would let earlier releases misread our writes.
+                (header,) = self._session.client.select("SELECT level, schema_version FROM :schema.header")
+                raise_level(self._session.client, header)
                 self._restore_id = (
                     witness.restored_at,
                     restore.restore_id if (restore := read_restored(reader)) else "",
@@ -167,10 +169,6 @@ class Writer:
                 entry.pending.result = Conflict.of(write, reader.get(list(write.guards)))
                 cache.clear()
                 continue
-            if write.level and (refusal := self._raise_level(write.level)):
-                entry.pending.result = refusal
-                cache.clear()
-                continue
             plan = None
             if write.rewrites:
                 recorder = recorder or DecisionReader(self._session, results, [])
@@ -190,14 +188,6 @@ class Writer:
             if write.rewrites or batch.size >= _BATCH_BYTES_MAX:
                 break
         return entries, batch
-
-    def _raise_level(self, level: int) -> Exception | None:
-        """Raise the journal's level for a write. If that is denied, return the error, which fails only that write."""
-        try:
-            self._levels.require(level)
-        except (JournalBusyError, PermissionError) as error:
-            return error.with_traceback(None)
-        return None
 
     def _is_outdated(self, write: Write) -> bool:
         """Return whether a write was made without knowing of a restore or of lost commits."""

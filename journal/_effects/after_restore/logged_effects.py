@@ -19,7 +19,6 @@ from journal._format.records import (
     IDEMPOTENT,
     INTENT,
     LATE,
-    TIMERS_LEVEL,
     VIA_RESOLVE,
     VIA_RUN,
     LoggedEffectRow,
@@ -63,8 +62,7 @@ def acknowledge(texts: list[str], note: str, reader: _store.Reader, _: object) -
     head = int(reader.head())
     acknowledged = [replace(each, acknowledgement=note, position=head) for each in effects if each.is_missing]
     changes = [change for each in acknowledged for change in _storing(each).items()]
-    # 1.0.0rc6 would not find the moved row, and would repeat the effect.
-    return _store.Write(rows=changes, answer=acknowledged, level=TIMERS_LEVEL if acknowledged else 0)
+    return _store.Write(rows=changes, answer=acknowledged)
 
 
 def is_acknowledged(logged: LoggedEffectRow | None) -> bool:
@@ -101,9 +99,7 @@ def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -
                     late_successes += _unreported_success(reader, row)
         if not is_known:
             new_rows |= _storing(effect)
-    # 1.0.0rc6 would record a handled failure again as one that can be resent, and overlook an acknowledged row.
-    level = TIMERS_LEVEL if any(each.handled_failure or each.acknowledgement for each in effects) else 0
-    return _store.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated, level=level)
+    return _store.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated)
 
 
 def _read_related(reader: _store.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[_store.Row]]:

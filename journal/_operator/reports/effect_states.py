@@ -35,8 +35,7 @@ ADVICE: Final = {
     "unwanted": "The effect was no longer wanted, so it didn't happen, and the rest of its event didn't run. "
     "You don't need to do anything, unless its give_up_if was wrong. In that case, fix it and resend the effect.",
     "handler-pending": "The effect failed permanently, but that could not be recorded as handled yet. "
-    "Its on_permanent_failure runs once a retry succeeds in that. The consumer's log has the cause, "
-    "which is usually a process of an older release that still has the journal open.",
+    "Its on_permanent_failure runs once a retry succeeds in that. The consumer's log has the cause.",
     "compensation-failed": "A compensation failed permanently, and the intents after it have not run. "
     "Fix the cause and resend it, or do it by hand, record that it happened and retry its event.",
     "refusal-unconfirmed": "A retry failed permanently, and is not sent again. "

@@ -3,7 +3,6 @@
 - `deployments` changes the service's code by stop and start, rolling, and with a rollback.
 - `permanent_failures` declines a charge after attempts whose outcome is unknown.
 - `repairs` skips, resolves, retries, dismisses and deletes the events of a failing consumer.
-- `rollbacks` makes the same repairs while version 1.0.0rc6 and this one take turns.
 - `restores` loses the latest records, by restoring a backup or by failing over.
 
 Each campaign is judged by the ledger of its provider. Apart from the documented limits, no effect may be duplicated,

@@ -5,7 +5,6 @@ import fnmatch
 import logging
 import sys
 from collections.abc import Callable
-from pathlib import Path
 
 from tests.faults.operations import campaigns
 from tests.faults.operations.deployments.changes import HURRIED, SAFE
@@ -14,7 +13,6 @@ from tests.faults.operations.permanent_failures.shop import ROUTES
 from tests.faults.operations.restores.enumeration.histories import KINDS
 from tests.faults.operations.restores.enumeration.shop import Kind
 from tests.support.postgres import Cluster, cluster_root
-from tests.support.rc6 import MissingReleaseError
 
 
 def main() -> int:
@@ -31,10 +29,7 @@ def main() -> int:
             cluster = Cluster()
             cluster.start()
             options["server"] = cluster.url
-        try:
-            violations = list(run_campaign(**options))
-        except MissingReleaseError as error:
-            parser.error(f"{error} If you have that version's source, pass --rc6.")
+        violations = list(run_campaign(**options))
     print(*violations, f"{len(violations)} violations", sep="\n")
     return 1 if violations else 0
 
@@ -69,9 +64,6 @@ def build_parser() -> argparse.ArgumentParser:
     failures.add_argument("--limits", action="store_true", help="print the histories that end in a known limit")
 
     add_campaign("repairs", campaigns.run_repairs, store, seeds)
-
-    rollbacks = add_campaign("rollbacks", campaigns.run_rollbacks, store, seeds)
-    rollbacks.add_argument("--rc6", type=Path, help="a directory with the source of rc6; by default, Git provides it")
 
     add_campaign("restores", campaigns.run_restores, store, seeds)
 

@@ -10,7 +10,6 @@ import secrets
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
 
 from journal.testing.memory import temporary_directory
 from tests.faults.operations.deployments.changes import HURRIED, SAFE, Change
@@ -21,8 +20,6 @@ from tests.faults.operations.repairs import histories as repairs
 from tests.faults.operations.restores.drill import Drill
 from tests.faults.operations.restores.enumeration import histories as short_restores
 from tests.faults.operations.restores.enumeration.shop import Kind
-from tests.faults.operations.rollbacks import histories as rollbacks
-from tests.faults.operations.rollbacks.releases import rc6_processes
 from tests.support.postgres import sql, with_schema
 from tests.support.processes import ForkServer
 
@@ -98,16 +95,6 @@ def run_repairs(*, server: str | None, first: int, count: int) -> Iterator[str]:
 
     with ForkServer() as processes:
         yield from _run_seeds(run_seed, server, range(first, first + count), repairs.SITUATIONS)
-
-
-def run_rollbacks(*, server: str | None, first: int, count: int, rc6: Path | None) -> Iterator[str]:
-    """Let version 1.0.0rc6 and this one take turns on journals with blocked streams."""
-
-    def run_seed(seed: int, scratch: Scratch) -> Counter[str]:
-        return rollbacks.run_history(seed, scratch.new_location(), {rollbacks.RC6: old, rollbacks.CURRENT: current})
-
-    with rc6_processes(rc6) as old, ForkServer() as current:
-        yield from _run_seeds(run_seed, server, range(first, first + count), rollbacks.SITUATIONS)
 
 
 def run_restores(*, server: str | None, first: int, count: int) -> Iterator[str]:

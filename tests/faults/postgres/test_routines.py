@@ -184,7 +184,7 @@ def test_migration_by_a_superuser_keeps_owners_privileges_and_dependent_views(
 
 @in_both_ways
 def test_routines_of_a_later_release_are_kept(old_url: str, migrate: Migrate) -> None:
-    sql(old_url, "UPDATE header SET schema_version = 1000")
+    sql(old_url, "UPDATE header SET schema_version = 1000, level = 3")
     before = sql(old_url, OBJECTS)
 
     migrate(old_url)

@@ -167,6 +167,7 @@ def test_corrupt_stream_index_never_skips_operations(golden: Path, open_store: O
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["missing", "wrong position", "checksum"])
 def test_bad_index_row_is_found_and_rebuilt(golden: Path, open_store: OpenStore, fault: str) -> None:
+    open_store().close()  # This raises the level in the header.
     original = read_rows(golden)
     del original[TAG_RESETS]  # `reindex` drops the table of tags.
     for key in index_rows(golden):
@@ -197,6 +198,7 @@ def test_verify_finds_a_lost_log_tail(golden: Path, open_store: OpenStore) -> No
 
 @pytest.mark.parametrize("change", [None, (b"ann", b"bob"), (b":7}", b":8}"), (b"[", b"\xc1"), (b"false", b"true")])
 def test_missing_or_altered_record_is_found_and_never_copied(golden: Path, open_store: OpenStore, change: Any) -> None:
+    open_store().close()  # This raises the level in the header.
     key = log_key(6)
     write_rows(
         golden, {key: change and with_checksum(key, read_rows(golden)[key][:-4].replace(change[0], change[1], 1))}

@@ -13,14 +13,14 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal import _store
-from journal._backends.lmdb import levels, owners, paths
+from journal._backends.lmdb import levels, paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.mirror import format as mirror_format, setting, writer
 from journal._backends.lmdb.mirror.format import FILE_NAMES, STOPPED_FILE, Mark, MirrorFiles, has_mirror
 from journal._backends.lmdb.reader import Snapshot
-from journal._format.records import MIRROR_LEVEL, MirrorRow
+from journal._format.records import LEVEL, MirrorRow
 from journal._support import files, system
-from journal.errors import CorruptRecordError, JournalBusyError, JournalUnavailableError, JournalUsageError
+from journal.errors import CorruptRecordError, JournalUnavailableError, JournalUsageError
 
 Report = Callable[[int, int], None]
 """Receives the number of bytes that the first copy has written, and an upper bound for its size."""
@@ -95,11 +95,7 @@ class MirrorControl:
 
     def _create(self, snapshot: Snapshot, directory: str) -> MirrorRow:
         _check_new_mirror(self._journal, directory, writer.live_bytes(snapshot))
-        # A process of an earlier release may be running an effect. If we raised the level now, its next commit would
-        # fail on the changed header, and the effect's outcome would be lost.
-        if pid := owners.find_below_level(snapshot, self._environment.descriptors[paths.OWNERS_FILE], MIRROR_LEVEL):
-            reason = "an earlier release, which cannot use a mirror, is being run on it"
-            raise JournalBusyError(self._journal, pid, reason, "upgrade every process before you start the mirror")
+        levels.check_no_earlier_release(snapshot, self._environment)
         for name in FILE_NAMES:
             files.create_zeroed_file(os.path.join(directory, name), 0, like=self._environment.path)
         mark = Mark(0, os.urandom(8), time.time_ns())
@@ -112,7 +108,7 @@ class MirrorControl:
         files.flush(row.directory)
         with contextlib.suppress(OSError):  # The directory itself may be new. Its parent need not be readable.
             files.flush(os.path.dirname(row.directory))
-        levels.raise_to(snapshot, MIRROR_LEVEL)
+        levels.save(snapshot, LEVEL, has_mirror=True)
         setting.save(snapshot, row)
         setting.save_mark(snapshot, mark)
         return row

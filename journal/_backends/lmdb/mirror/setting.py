@@ -1,7 +1,6 @@
 """The journal's two rows about its mirror: the *setting*, and the mark of the last frame that it has committed.
 
-While these rows exist, the journal's header has at least `MIRROR_LEVEL`. That keeps out the releases that would write
-without the mirror.
+The journal's header shows whether these rows exist, so that a corrupt key can't hide them.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from journal._backends.lmdb import levels, paths
 from journal._backends.lmdb.format import CONTENT, is_valid
 from journal._backends.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._backends.lmdb.reader import Snapshot
-from journal._format.records import MIRROR_LEVEL, MirrorRow
+from journal._format.records import MIRROR_LEVEL, TIMERS_LEVEL, Header, MirrorRow
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
 _MARK_KEY: Final = _store.MIRROR_KEY + b"-mark"
@@ -28,11 +27,16 @@ def exists(snapshot: Snapshot) -> bool:
     """Return whether the journal has a running or stopped mirror. A corrupt key never turns the mirror off."""
     if snapshot.txn.get(_store.MIRROR_KEY) is not None:
         return True
-    level = levels.read(snapshot)
-    if level > MIRROR_LEVEL:
+    header = levels.read_header(snapshot)
+    if header.level == TIMERS_LEVEL:
         # This level says nothing about a mirror. Unlike `get`, a search raises if corruption may be hiding a row.
         return bool(snapshot.search([_store.MIRROR_KEY, _MARK_KEY]))
-    return level == MIRROR_LEVEL
+    return may_exist(header)
+
+
+def may_exist(header: Header) -> bool:
+    """Return whether a journal with this header may have a running or stopped mirror."""
+    return header.has_mirror or header.level in (MIRROR_LEVEL, TIMERS_LEVEL)
 
 
 def read(snapshot: Snapshot) -> MirrorRow | None:
@@ -76,11 +80,14 @@ def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
 
 
 def forget(snapshot: Snapshot) -> None:
-    """Delete both rows, if they exist. If only the mirror kept earlier releases out, let them in again."""
+    """Delete both rows, if they exist, and remove the mirror from the journal's header."""
     snapshot.delete(_store.MIRROR_KEY)
     snapshot.delete(_MARK_KEY)
-    if levels.read(snapshot) == MIRROR_LEVEL:
-        levels.save(snapshot, 0)
+    header = levels.read_header(snapshot)
+    if header.level == MIRROR_LEVEL:
+        levels.save(snapshot, 0, has_mirror=False)
+    elif header.has_mirror:
+        levels.save(snapshot, header.level, has_mirror=False)
 
 
 def relocate(row: MirrorRow, *, journal: str, directory: str) -> MirrorRow:

@@ -19,7 +19,7 @@ ACTIONS = (*2 * ("skip", "resolve", "retry"), "resend_all", "dismiss", "compact"
 
 
 class Operator:
-    """Records each action that the journal accepts in the model. It uses only what version 1.0.0rc6 has too."""
+    """Records each action that the journal accepts in the model."""
 
     def __init__(self, j: Journal, model: Model, random: Random) -> None:
         self._journal = j
