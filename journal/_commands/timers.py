@@ -5,11 +5,10 @@ As commands, they do nothing when they are retried, and they are listed among th
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Any
 from uuid import UUID
 
 from journal._codec.keys import check_name
@@ -20,8 +19,6 @@ from journal._log.hooks import Hooks
 from journal._log.streams import read_epoch
 from journal._timers import setting
 from journal.errors import IdentityConflictError
-
-_KEY_START: Final = re.compile(r"journal\.(?P<action>schedule|cancel_timers)/(?P<length>[0-9]{1,9}):")
 
 
 def schedule(
@@ -100,13 +97,3 @@ def _key_for(action: str, stream: str, op_id: str) -> Steps[str]:
     """Return a command's key. As with the ID of an event, the `op_id` belongs to one stream, until that is reset."""
     epoch = yield from Read(partial(read_epoch, stream=stream))
     return f"journal.{action}/{len(stream)}:{stream}/{epoch.number}/{op_id}"
-
-
-def parse_key(key: str) -> tuple[str, str, str] | None:
-    """Return the action, the stream and the `op_id` in a command's key, or `None` if it is another command's."""
-    start = _KEY_START.match(key)
-    if start is None:
-        return None
-    stream_end = start.end() + int(start["length"])
-    _epoch, _, op_id = key[stream_end + 1 :].partition("/")
-    return start["action"], key[start.end() : stream_end], op_id

@@ -40,11 +40,14 @@ _ADVICE: Final = {
     "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments.",
     "changed": "A changed request has the ID of a lost one, but other content. Compare it with the provider's records. "
     "If its effects must not run, skip and dismiss its event before you release the stream by name.",
-    "out of order": "An event that is out of order is back, but at another place in its stream, so your service may "
+    "out of order": "A request that is out of order is back, but at another place in its stream, so your service may "
     "have decided differently this time. Check the stream, and then release it by name.",
     lost_work.OTHER_EVENT: "'Other event' marks an event that arrived after the restore, before the hold. It may be "
-    "a lost request under a new ID, whose effects would happen twice. If so, skip and dismiss it, or don't resubmit "
-    "the original.",
+    "a lost request under a new ID, whose effects would happen twice. If so, skip and dismiss it before you release "
+    "the stream by name.",
+    lost_work.OTHER_TIMER_COMMAND: "'Other timer command' marks a command that changed the stream's timers after the "
+    "restore, before the hold. Resubmitting an earlier request may undo it, so check `journal timers` before you "
+    "release the stream by name.",
     "skip": _SKIP_ADVICE,
     "dismiss": _SKIP_ADVICE,
     "retry": "A lost retry or resend may already have run. If the old logs show that its effect succeeded, resolve the "

@@ -91,8 +91,8 @@ class Service:
         return [self.payout(event)] if event.data == "owed" else []
 
     def payout(self, event: Committed, **options: Any) -> Intent:
-        options = {"idempotent": False, "reconcile": partial(self._find, event.stream)} | options
-        return Intent(event.effect_key("pay"), partial(self._pay, event.stream), **options)
+        defaults: dict[str, Any] = {"idempotent": False, "reconcile": partial(self._find, event.stream)}
+        return Intent(event.effect_key("pay"), partial(self._pay, event.stream), **defaults | options)
 
     def back_up(self) -> None:
         self.wait(timedelta(seconds=1))  # Actions on a consumer are told apart by their times.
