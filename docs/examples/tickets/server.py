@@ -15,7 +15,11 @@ from pydantic import BaseModel, Field
 
 import journal
 from journal import AsyncJournal, IdentityConflictError, Refused
-from journal.errors import InvalidOperationError, JournalUnavailableError
+from journal.errors import (
+    InvalidOperationError,
+    JournalBusyError,
+    JournalUnavailableError,
+)
 
 # A read model never skips an event, so accept only what it can store.
 Id = Annotated[str, Path(pattern=r"^[A-Za-z0-9_-]{1,50}$")]
@@ -106,6 +110,7 @@ async def refuse_reused_id(
 
 # During a deployment, old code cannot read a new event.
 @api.exception_handler(InvalidOperationError)
+@api.exception_handler(JournalBusyError)  # A restore may be holding the seat.
 @api.exception_handler(JournalUnavailableError)
 @api.exception_handler(TimeoutError)
 async def ask_to_retry(_request: Request, _error: Exception) -> JSONResponse:

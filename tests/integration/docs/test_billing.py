@@ -354,15 +354,16 @@ def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
         billing.subscribe("good")
         shop.back_up()
         billing.wait(hours=1)
-        billing.post("cancel")
+        cancel = partial(billing.client.post, "/customers/cus_ann/cancel", headers=new_key())
+        cancel().raise_for_status()
         [due] = [event for event in shop.j.read() if isinstance(event.data, domain.ChargeDue)]
         shop.restore()
         billing.journal = server.api.state.journal = shop.j
 
+        shop.j.confirm_restored(logs=shop.logs)
         Admin(shop.j).fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
         if not is_set_aside:
-            billing.post("cancel")
-        shop.j.confirm_restored(logs=shop.logs)
+            cancel().raise_for_status()
         settled = shop.j.recover("charges", intents=partial(charges.intents, shop.j), start="beginning")
 
         assert (settled.stopped is None) == is_set_aside

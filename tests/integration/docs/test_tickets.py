@@ -252,27 +252,35 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
     operator = Operator(location, server.log, customers.requests, stripe)
     operator.restore()
     run_module("rebuild")
+    operator.confirm()
+    lost_count, held_count = len(operator.list_lost()), operator.count_held()
     customers.set_hours_ago(1)
     with start(*UVICORN) as server:
-        operator.resubmit(server.client)
-        customers.pass_an_hour()  # The payments of the resubmitted checkouts become overdue.
-        assert "Not repeated yet" in operator.confirm()
-        rounds = 1 + operator.resubmit_until_nothing_is_added(server.client)
+        assert not operator.is_all_clear()
+        assert server.client.put("/seats/0/bookings/newcomer").status_code == 503  # Its buyer's order is lost.
+        assert server.client.put("/seats/unsold/bookings/newcomer").status_code == 200
 
-        assert operator.count_not_repeated() == {"command": 4, "event": 4}  # Each buyer held and checked out.
+        operator.resubmit(server.client)
+        customers.pass_an_hour()  # No timer that a lost request had cancelled or replaced may fire.
+        operator.release()
+
+        # Each of the two buyers had held a seat, checked out and paid.
+        assert [loss["name"] for loss in operator.list_lost()] == ["seat-0"] * 3 + ["seat-1"] * 3
+        assert operator.count_held() == 2
+        operator.release("--give-up")
+        operator.wait_for_consumers()
+
         customers.check_bookings(server.client)
-        with journal.open(location, readonly=True) as j:
-            assert any(event.data["type"] == "overdue" for event in j.read())
         unaccounted = operator.unaccounted_charges()
         assert len(unaccounted) == 2
         assert operator.list_missing() == unaccounted
-        assert not operator.is_all_clear()
 
         operator.acknowledge_missing()
         assert operator.is_all_clear()
 
     assert requests_to_stripe == []
-    print(f"{len(customers.requests)} requests, {len(stripe.records('charge'))} charges, {rounds} rounds")
+    charge_count = len(stripe.records("charge"))
+    print(f"{lost_count} lost events in {held_count} held streams, {charge_count} charges")
 
 
 def lose_journal(url: str) -> None:

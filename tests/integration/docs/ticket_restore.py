@@ -1,9 +1,9 @@
 """The customers of the tickets example, and an operator who restores their bookings with the guide's checklist."""
 
-import json
 import shlex
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -119,7 +119,7 @@ class Customers:
 
 
 class Operator:
-    """Runs the commands that the checklist prints, and checks after each step that `status` isn't green too early."""
+    """Runs the commands that the checklist prints, and checks before each one that `status` still exits with 1."""
 
     def __init__(self, location: str, old_log: Path, requests: dict[str, Request], stripe: Stripe) -> None:
         self._location = location
@@ -129,46 +129,48 @@ class Operator:
         kept_log = old_log.rename("old.log")
         values = {"BACKUP": "backup", "PATH": location, "old/*.log": str(kept_log)}
         commands = [[values.get(word, word) for word in command] for command in read_checklist_commands()]
-        self._restore, self._dry_run, self._confirm, self._status, self._full_status, self._acknowledge = commands
+        self._restore, self._confirm, self._full_status, self._release, self._status, self._acknowledge = commands
 
     def restore(self) -> None:
-        self._run(self._restore)
+        result = cli.run(*self._restore)
+        assert result.exit_code == 0, result.output
 
-    def confirm(self) -> str:
-        output = self._run(self._confirm)
-        self._wait_for_consumer()
-        return output
+    def confirm(self) -> None:
+        self._run(self._confirm)
 
     def resubmit(self, client: httpx.Client) -> None:
-        """Go through the list once. After a refusal, set the rest of that stream aside."""
-        set_aside: set[str] = set()
-        for loss in self._list_remaining():
-            if loss["lost"] == "timer event" and loss["stream"] not in set_aside:
-                subprocess.run([sys.executable, "fire_timer.py", loss["stream"], loss["op_id"]], check=True)
-            elif loss["lost"] == "command":
-                _, key = json.loads(loss["key"])
-                request = self._requests.get(key)
-                if request is None:  # The consumer ran this command, or its request is gone for good.
+        """Go through the list once, oldest first. A stream ends at a request that is gone for good."""
+        losses = self.list_lost()
+        incomplete: set[str] = set()
+        with journal.open(self._location, readonly=True) as j:
+            for loss in losses:
+                stream, op_id = loss["name"], loss["op_id"]
+                if stream in incomplete:
                     continue
-                stream = f"seat-{request.seat}"
-                if stream not in set_aside and not request.send(client):
-                    set_aside.add(stream)
-        self._check_status()
+                if loss["kind"] == "timer event":
+                    subprocess.run([sys.executable, "fire_timer.py", stream, op_id], check=True)
+                elif op_id in self._requests:
+                    assert self._requests[op_id].send(client)
+                elif op_id.endswith(("/hold", "/checkout", "/cancel")):
+                    incomplete.add(stream)
+                else:  # The consumer writes this event again.
+                    wait_until(partial(has_event, j, stream, op_id))
 
-    def resubmit_until_nothing_is_added(self, client: httpx.Client) -> int:
-        """Return the number of rounds that added something."""
-        rounds = 0
-        while True:
-            before = self.count_not_repeated()
-            self.resubmit(client)
-            self._wait_for_consumer()
-            if self.count_not_repeated() == before:
-                return rounds
-            rounds += 1
+    def release(self, *options: str) -> None:
+        self._run([*self._release, *options])
 
-    def count_not_repeated(self) -> dict[str, int]:
-        *_, summary = cli.run_json(*self._dry_run)
-        return dict(summary["not_repeated"])
+    def wait_for_consumers(self) -> None:
+        with journal.open(self._location, readonly=True) as j:
+            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
+            j.wait_for_cursor("sales", j.head(), TIMEOUT_SECONDS)
+
+    def list_lost(self) -> list[Any]:
+        (status,) = cli.run_json(*self._full_status)
+        return list(status["lost"])
+
+    def count_held(self) -> int:
+        (status,) = cli.run_json(*self._status)
+        return int(status["held_streams"])
 
     def list_missing(self) -> set[str]:
         """Return the idempotency keys of the effects that are missing since the restore."""
@@ -191,28 +193,14 @@ class Operator:
         unbooked = [charge for charge in self._stripe.records("charge") if charge.paid and charge.id not in booked]
         return {charge.metadata["key"] for charge in unbooked} - self._acknowledged
 
-    def _list_remaining(self) -> list[Any]:
-        *losses, _summary = cli.run_json(*self._dry_run)
-        assert not any(loss["lost"] == "lines" or loss.get("changed") for loss in losses)
-        return [loss for loss in losses if not loss["repeated"]]
-
-    def _wait_for_consumer(self) -> None:
-        with journal.open(self._location, readonly=True) as j:
-            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
-            # The consumer has appended the outcomes in the meantime, and has to pass those too.
-            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
-            j.wait_for_cursor("sales", j.head(), TIMEOUT_SECONDS)
-        self._check_status()
-
-    def _run(self, command: list[str]) -> str:
+    def _run(self, command: list[str]) -> None:
+        assert not self.is_all_clear(), "status exits with 0 before the end of the checklist"
         result = cli.run(*command)
         assert result.exit_code == 0, result.output
-        self._check_status()
-        return result.output
 
-    def _check_status(self) -> None:
-        if self.is_all_clear():
-            assert not self.unaccounted_charges(), "status exits with 0, but a customer has paid and has no seat"
+
+def has_event(j: journal.Journal, stream: str, op_id: str) -> bool:
+    return any(event.op_id == op_id for event in j.read(stream))
 
 
 def read_checklist_commands() -> list[list[str]]:
