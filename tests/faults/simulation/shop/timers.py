@@ -126,6 +126,8 @@ class TimerModel:
         if is_direct_cancellation or sim.awaits_confirmation():
             return
         for action in request.actions:
+            if sim.is_held(action.stream):  # The command repeats a lost one, which was on time.
+                continue
             for first in self.of_stream(action.stream)[:1]:
                 sim.check(first.due > sim.seconds or first.error, "late command won", request, first)
 
@@ -162,6 +164,7 @@ class TimerModel:
             return
         if not is_by_hand:
             sim.check(not sim.awaits_confirmation(), "timer fired before the restore was confirmed", timer)
+            sim.check(not sim.is_held(stream), "timer of a held stream fired", timer)
             sim.check(timer.due <= sim.seconds, "timer fired early", timer, sim.seconds)
             sim.check(timer is timers[0], "timer fired out of order", timer)
             sim.check(timer.is_released or not timer.needs_release, "held timer fired", timer)
@@ -190,8 +193,11 @@ class TimerModel:
         """Note that `validate` has raised for an event."""
         self._rejected_events.add(event)
 
-    def note_time(self, *, is_releasing: bool) -> None:
-        """Work out which timers may fire now. Call this before each step."""
+    def note_time(self, *, is_releasing: bool, is_freeing: bool) -> None:
+        """Work out which timers may fire now. Call this before each step.
+
+        The arguments tell whether the operator is releasing late timers, and the streams that a restore holds.
+        """
         now = self._times[self._sim.steps] = self._sim.seconds
         firsts: dict[str, Expected] = {}
         for timer in self.pending:
@@ -199,7 +205,7 @@ class TimerModel:
                 timer.first_since = None
             elif timer.first_since is None:
                 timer.first_since = self._latest_recent_time()
-        holds_all = self._holds_all(list(firsts.values()))
+        holds_all = self._holds_all([timer for timer in firsts.values() if not self._sim.is_held(timer.stream)])
         for timer in self.pending:
             if timer.due > now:
                 break
@@ -209,6 +215,7 @@ class TimerModel:
             timer.was_in_time |= not is_late
             timer.was_unblocked |= not holds_all
             timer.is_released |= is_releasing and (is_late or holds_all)
+            timer.is_released |= is_freeing and self._sim.is_held(timer.stream)  # The hold explains its delay.
 
     def _latest_recent_time(self) -> int:
         """Return the latest time that a running call may have read, before the clock went back."""
@@ -277,6 +284,7 @@ class CronModel:
             sim.check(False, "cron fired after it was cancelled", op_id)
             return
         sim.check(not sim.awaits_confirmation(), "cron fired before the restore was confirmed", op_id)
+        sim.check(not sim.is_held(REPORTS), "cron of a held stream fired", op_id)
         sim.check(self.due <= tick <= sim.seconds, "cron fired early or out of order", tick, self.due, sim.seconds)
         sim.check(tick in self._visited, "cron made up for a tick that was never the latest", op_id)
         sim.coverage[TICKS] += 1

@@ -16,12 +16,15 @@ from journal import Committed, Refused, SequenceConflictError
 from journal._audit.log_writer import EventLog
 from journal._codec.keys import decode_key
 from journal._commands.execution import _RejectedError
+from journal._core import holds
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, OperationRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
+from journal._restore import lost_work
 from journal._store import LOG_SECRET_KEY, Pending, Receipt, Row, Write, encode
 from journal._timers.firing import _OutdatedError
 from journal.admin import Admin
 from journal.errors import EffectConflictError, InvalidOperationError
+from journal.values.admin import Released
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX
 from tests.faults.simulation.processes import Call, Observer, Process, current_call
 from tests.faults.simulation.scheduler import SECOND
@@ -71,6 +74,8 @@ KILLS: Final = "kills with pending timers"
 RESTORES: Final = "restores that changed the timers"
 FORWARD: Final = "jumps of the clock forward"
 BACK: Final = "jumps of the clock back"
+COMPLETED: Final = "held streams released once their requests were back"
+ABANDONED: Final = "held streams released by name"
 
 
 class ShopProcess(Process):
@@ -126,7 +131,8 @@ class ShopSimulation(Simulation):
         self._model = TimerModel(self)
         self._cron = CronModel(self)
         self.sagas = Sagas(self)
-        self.coverage.update(dict.fromkeys([TOO_LATE, FIRED_BY_COMMAND, KILLS, RESTORES, FORWARD, BACK], 0))
+        counts = [TOO_LATE, FIRED_BY_COMMAND, KILLS, RESTORES, FORWARD, BACK, COMPLETED, ABANDONED]
+        self.coverage.update(dict.fromkeys(counts, 0))
 
     @property
     def seconds(self) -> int:
@@ -148,6 +154,8 @@ class ShopSimulation(Simulation):
         operator: Events = {
             self.confirm: (6,),
             self._release: (1, 4),
+            self._free_complete_streams: (2,),
+            self._free_all_streams: (2, 6),
             self._fire_lost_timer: (0, 8),
             self.sagas.resolve_doubts: (3,),
             self.sagas.overrule: (0, 1),
@@ -177,6 +185,10 @@ class ShopSimulation(Simulation):
             self._events = list(self._observer.read())
         return self._events
 
+    def is_held(self, stream: str) -> bool:
+        """Return whether a restore holds a stream."""
+        return holds.is_held(self.store, stream)
+
     def has_ended(self, event: Committed[str]) -> bool:
         """Return whether an event has been cancelled or has lapsed."""
         endings = [f"{kind} {event.op_id}" for kind in ENDINGS]
@@ -193,7 +205,7 @@ class ShopSimulation(Simulation):
     # The clients
 
     def start_random_call(self) -> None:
-        is_retry = self.requests and self.chance(0.9 if self.awaits_confirmation() else 0.3)
+        is_retry = self.requests and self.chance(0.9 if holds.is_restoring(self.store) else 0.3)
         if is_retry or len(self.requests) >= REQUESTS_MAX:
             self._send(self.random.choice(list(self.requests.values())))
         else:
@@ -329,7 +341,7 @@ class ShopSimulation(Simulation):
         self.start("release", lambda j: Admin(j).release_timers(**SIGNED), is_sync=True)
 
     def _fire_lost_timer(self) -> None:
-        if self._lost_timers and self.awaits_confirmation():
+        if self._lost_timers and holds.is_restoring(self.store):
             event = self._lost_timers.pop(0)
 
             def fire(j: Any) -> None:
@@ -348,6 +360,22 @@ class ShopSimulation(Simulation):
 
         if self.awaits_confirmation() and not self._is_running("confirm"):
             self.start("confirm", confirm_with_logs, is_sync=True)
+
+    def _free_complete_streams(self) -> None:
+        self._free([], COMPLETED)
+
+    def _free_all_streams(self) -> None:
+        """Release the held streams by name, whatever they lack. The other rules of a restore must still hold."""
+        if names := sorted({loss.name for loss in lost_work.read_all(self.store)}):
+            self._free(names, ABANDONED)
+
+    def _free(self, names: list[str], situation: str) -> None:
+        def count(released: Released) -> None:
+            self.coverage[situation] += released.count
+
+        has_holds = holds.is_restoring(self.store) and not self.awaits_confirmation()
+        if has_holds and not self._is_running("free"):
+            self.start("free", lambda j: Admin(j).release(names, **SIGNED), count, is_sync=True)
 
     # The faults
 
@@ -390,7 +418,7 @@ class ShopSimulation(Simulation):
     # The checks
 
     def note_time(self) -> None:
-        self._model.note_time(is_releasing=self._is_running("release"))
+        self._model.note_time(is_releasing=self._is_running("release"), is_freeing=self._is_running("free"))
         self._cron.note_time()
 
     def check_record(self, process: Process, row: Row) -> None:
@@ -441,6 +469,8 @@ class ShopSimulation(Simulation):
         """Check that a consumer fires every remaining timer and finishes every saga, and that a replay adds nothing."""
         self._rejection = None
         self.confirm()
+        self.drain(self.checked_step)
+        self._free_all_streams()
         self.drain(self.checked_step)
         self._declare_cron()
         self.drain(self.checked_step)
