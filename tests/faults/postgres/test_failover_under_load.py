@@ -13,6 +13,7 @@ from journal import Accepted, Journal, NotPerformed
 from journal.admin import Admin
 from tests.faults.postgres.audit import Restore
 from tests.faults.postgres.shop import ROUTES, Order, Provider, new_orders, open_shop, request, work
+from tests.support.cli import run_json
 from tests.support.network import Proxy
 from tests.support.operators import BY
 from tests.support.postgres import Cluster
@@ -68,6 +69,11 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         client_log.write_text(caplog.text)
         missing = confirm_despite_gaps(j, [*logs, client_log])
         assert missing < 1_000  # Only commits whose replies were lost count, and not the jump of the positions.
+        # Every request is back, but some commands have taken another path. Their effects must stop even if the
+        # operator releases those streams without looking.
+        (status,) = run_json("status", proxy.url)
+        assert {loss["state"] for loss in status["lost"]} == {"changed"}
+        assert Admin(j).release([loss["name"] for loss in status["lost"]], **BY).still_held == 0
         decisions: Counter[str] = Counter()
 
         def has_ended(order: Order) -> bool:
