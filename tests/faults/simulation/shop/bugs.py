@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from journal._commands.execution import CommandCall
 from journal._consumers.events.command_calls import ConsumerCommand
+from journal._core import holds
 from journal._effects import giving_up, handlers, ledger, lookups
 from journal._effects.after_restore import logged_effects
 from journal._effects.calls import EffectCall
@@ -85,14 +86,16 @@ SHOP_BUGS: Final = {
     "late timer holds no others": Bug(
         permission, "find_timer_holding_all", lambda *_: None, "held timer fired", {"set_clock": 4}
     ),
-    "timers ignore a restore": Bug(
-        permission, "is_restore_unconfirmed", lambda *_: False, "before the restore was confirmed"
-    ),
+    "timers ignore a hold": Bug(holds, "held_among", lambda *_, **__: set(), "of a held stream fired", {"restore": 1}),
     "unchanged timer gets a new ID": Bug(setting, "_is_same_timer", lambda *_: False, "changed its ID"),
     "cron makes up for every tick": Bug(cron, "latest_tick", lambda _real, timer, _now: timer, "never the latest"),
     "replaced intents run too": Bug(Settler, "_call_handler", _continue_after_handler, "replaced intent ran"),
     "restore forgets that a failure was handled": Bug(
-        handlers, "unrecorded_failure", _ignore_logged_failure, "after it was compensated", {"restore": 1}
+        handlers,
+        "unrecorded_failure",
+        _ignore_logged_failure,
+        "after it was compensated|ahead of an unfinished saga",
+        {"restore": 1},
     ),
     "decline in doubt is handled": Bug(
         handlers,
