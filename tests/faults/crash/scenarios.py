@@ -148,7 +148,7 @@ def check_held_and_confirm(workspace: Workspace) -> None:
     if not restored.confirmed_at:
         recovery, state = recover(workspace, check_intent=False)
         assert (recovery.cursor, state.sent, state.records) == (0, {}, {})
-        assert "restored" in str(recovery.stopped)
+        assert "confirm the restore" in str(recovery.stopped)
         confirm_without_crash(workspace)
 
 
