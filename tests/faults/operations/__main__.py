@@ -67,6 +67,9 @@ def build_parser() -> argparse.ArgumentParser:
 
     add_campaign("restores", campaigns.run_restores, store, seeds)
 
+    holds = add_campaign("holds", campaigns.run_holds, store)
+    holds.add_argument("--length", type=int, default=4, help="the greatest number of steps")
+
     short = add_campaign("short-restores", campaigns.run_short_restores)
     short.add_argument("--length", type=int, default=4, help="the greatest number of steps")
     short.add_argument("--kind", dest="kinds", type=match_kinds, default="*", help="a pattern such as 'saga/*/none'")

@@ -20,6 +20,7 @@ from tests.faults.operations.repairs import histories as repairs
 from tests.faults.operations.restores.drill import Drill
 from tests.faults.operations.restores.enumeration import histories as short_restores
 from tests.faults.operations.restores.enumeration.shop import Kind
+from tests.faults.operations.restores.holds import histories as holds
 from tests.support.postgres import sql, with_schema
 from tests.support.processes import ForkServer
 
@@ -127,6 +128,19 @@ def run_short_restores(*, kinds: list[Kind], length: int) -> Iterator[str]:
             _print_counts(str(kind), counts)
             total += counts
     _print_counts("total", total)
+
+
+def run_holds(*, server: str | None, length: int) -> Iterator[str]:
+    """Lose all short histories of a subscription, and follow the restore checklist after each."""
+    counts: Counter[str] = Counter()
+    for history in holds.histories(length):
+        counts["histories"] += 1
+        with Scratch(server) as scratch:
+            try:
+                counts[holds.run(history, scratch.directory, scratch.new_location())] += 1
+            except Exception as error:
+                yield f"{history}: {error!r}"
+    _print_counts("total", counts)
 
 
 def _run_seeds(

@@ -1,17 +1,20 @@
 """The course of a drill: orders, kills, backups, restores, retries and decisions."""
 
+import contextlib
 import itertools
 import random
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import journal
+from tests.faults.operations.restores import checklist
 from tests.faults.operations.restores.provider import COMMAND_ROUTES, KILLS, KINDS, ROUTES, Order, Provider
 from tests.faults.operations.restores.service import serve
 from tests.faults.operations.restores.verdict import Result
 from tests.support.lines import read_lines
 from tests.support.processes import KILLED, Process, Processes
-from tests.support.restores import confirm_despite_lost_answers
+from tests.support.restores import confirm_despite_gaps
 
 PAIRS = [(kind, route) for kind, route in itertools.product(KINDS, ROUTES) if kind != "once" or route in COMMAND_ROUTES]
 """Every kind of effect on every route. Outside `COMMAND_ROUTES`, all keys are business keys."""
@@ -36,7 +39,8 @@ class Drill:
         self._orders: list[Order] = []
         self._pairs = PAIRS
         self._backups = 0
-        self._sent_unconfirmed: set[str] = set()
+        self._sent_early: set[str] = set()
+        self._held_streams = 0
 
     def run(self, *, has_logs: bool, reuses_backup: bool = False, look_up_for: int | None = None) -> Result:
         self._pairs = PAIRS if has_logs else PAIRS_WITHOUT_LOGS
@@ -50,13 +54,18 @@ class Drill:
             self.restore()
             delivered = self._provider.counts()
             self._serve(self._retries(0.2) + self._new_orders(4))
-            self._sent_unconfirmed.update(self._provider.counts() - delivered)
+            self._sent_early.update(self._provider.counts() - delivered)
             with journal.open(self.location) as j:
                 logs = sorted(self.directory.glob("*.log")) if has_logs else []
-                confirm_despite_lost_answers(j, logs, "orders", look_up_for=look_up_for)  # Kills leave gaps.
-            self._serve(self._retries(0.3), restarts=False)
-            if is_first and not reuses_backup:
-                self.back_up()
+                confirm_despite_gaps(j, logs, look_up_for=look_up_for)  # Kills leave gaps.
+            losses = checklist.read_losses(self.location)
+            with self._checking_holds(losses, delivered):
+                self._serve(self._retries(0.3), restarts=False)
+                if is_first and not reuses_backup:  # The second restore then brings back the holds of the first.
+                    self.back_up()
+                if losses:
+                    self._resubmit(losses)
+            checklist.release_all(self.location)
             self._serve(self._retries(0.3) + self._new_orders(12), has_operator=self._random.random() < 0.5)
         self._serve(self._orders)
         direct_calls = [order for order in self._orders if order.route == "direct"]  # Only a client continues these.
@@ -64,6 +73,7 @@ class Drill:
         with journal.open(self.location) as j:
             assert is_settled, [record for record in j.effects() if record.phase != "accepted"]
             assert list(j.verify()) == []
+        assert checklist.read_losses(self.location) == []
         return self._result()
 
     def back_up(self) -> None:
@@ -82,10 +92,41 @@ class Drill:
     def wait(self, process: Process[int]) -> int:
         return process.wait()
 
+    @contextlib.contextmanager
+    def _checking_holds(self, losses: list[checklist.Loss], delivered: Counter[str]) -> Iterator[None]:
+        """Check that the held streams accept only their lost events, and note what they send beyond `delivered`."""
+        held = {loss["name"] for loss in losses if loss["subject"] == "stream"}
+        self._held_streams += len(held)
+        allowed = self._read_ids(held) | {(loss["name"], loss["op_id"]) for loss in losses}
+        yield
+        intruders = self._read_ids(held) - allowed
+        assert not intruders, f"held streams have accepted {intruders}"
+        effects = {effect.name for order in self._orders if order.stream in held for effect in order.effects()}
+        self._sent_early.update(effects.intersection(self._provider.counts() - delivered))
+
+    def _read_ids(self, streams: set[str]) -> set[tuple[str, str]]:
+        with journal.open(self.location) as j:
+            return {(event.stream, event.op_id) for event in j.read() if event.stream in streams}
+
+    def _resubmit(self, losses: list[checklist.Loss]) -> None:
+        """Resubmit the lost requests, oldest first. New orders arrive too, for the shared streams and a new one."""
+        by_id = {order.id: order for order in self._orders} | {order.name: order for order in self._orders}
+        events = [loss for loss in losses if loss["kind"] == "event"]
+        lost = dict.fromkeys(by_id.get(loss["name"]) or by_id[loss["op_id"]] for loss in events)
+        *newcomers, bystander = [self._add_order("key", route) for route in ("recover", "consume", "command")]
+
+        self._serve([*newcomers, bystander, *lost], has_operator=True)
+
+        assert bystander.name in self._provider.counts(), "a stream that lost nothing has not carried on"
+
+    def _add_order(self, kind: str, route: str) -> Order:
+        order = Order(f"order-{len(self._orders)}", kind, route, self._random.randrange(CUSTOMERS))
+        self._orders.append(order)
+        return order
+
     def _new_orders(self, count: int) -> list[Order]:
         for kind, route in self._random.sample(self._pairs, count):
-            order = Order(f"order-{len(self._orders)}", kind, route, self._random.randrange(CUSTOMERS))
-            self._orders.append(order)
+            self._add_order(kind, route)
         self._disturb(self._orders[-count:], fault_share=0.18, stock_share=0.3)
         return self._orders[-count:]
 
@@ -119,5 +160,6 @@ class Drill:
             deliveries=self._provider.counts(),
             decisions=read_lines(self.directory / "decisions"),
             faults=self._provider.faults(),
-            sent_unconfirmed=self._sent_unconfirmed,
+            sent_early=self._sent_early,
+            held_streams=self._held_streams,
         )

@@ -45,6 +45,12 @@ class Order:
     def name(self) -> str:
         return f"{self.id}-{self.action}"
 
+    @property
+    def stream(self) -> str | None:
+        if self.route == "direct":
+            return None
+        return self.id if self.route in COMMAND_ROUTES else self.route
+
     def then(self, action: str) -> "Order":
         return replace(self, action=action)
 

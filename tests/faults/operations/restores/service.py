@@ -13,8 +13,16 @@ from typing import Any
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Retry, Transaction
 from journal.admin import Admin
-from journal.errors import EffectFailedError, EffectInFlightError, EffectUnresolvedError, JournalUnavailableError, Key
+from journal.errors import (
+    EffectFailedError,
+    EffectInFlightError,
+    EffectUnresolvedError,
+    JournalBusyError,
+    JournalUnavailableError,
+    Key,
+)
 from journal.values import EffectRecord
+from recovery.intents import Stop
 from tests.faults.operations.restores.provider import LOOKUP_KINDS, Order, Provider, SoldOutError
 from tests.support.lines import append_line
 from tests.support.processes import TIMEOUT_SECONDS, receive_from_parent, send_to_parent
@@ -43,6 +51,11 @@ def effect_name(key: Key) -> str:
     return str(key[-1] if isinstance(key, tuple) else key)
 
 
+def waits_for_restore(stop: Stop) -> bool:
+    """Return whether `recover` has stopped for a confirmation or a release."""
+    return isinstance(stop.error, EffectUnresolvedError) and stop.error.reason == "restored"
+
+
 class Service:
     def __init__(self, location: str, directory: Path) -> None:
         self._location = location
@@ -54,16 +67,23 @@ class Service:
         return restored is not None and not restored.confirmed_at
 
     def request(self, order: Order) -> None:
-        if order.route == "direct":
-            self._call(order)
-        elif order.route in {"recover", "consume"}:
-            self.j.append(order.route, Queued(order), op_id=order.name)
-        else:
-            self.j.execute(place, order, key=order.name)
+        try:
+            if order.route == "direct":
+                self._call(order)
+            elif order.route in {"recover", "consume"}:
+                self.j.append(order.route, Queued(order), op_id=order.name)
+            else:
+                self.j.execute(place, order, key=order.name)
+        except JournalBusyError as error:
+            if error.stream != order.stream:  # The client of a held stream retries later.
+                raise
 
-    def recover(self) -> bool:
-        """Run the effects of the route `recover`, and return whether it has reached the end."""
-        return not self.j.recover(intents=self._intents, stream="recover", on_uncertain="continue").stopped
+    def recover(self, stream: str, **options: Any) -> None:
+        """Run the effects of a stream of queued orders, up to its end or to one that waits for the restore."""
+        while True:  # The provider fails only once for each planted fault.
+            stop = self.j.recover(intents=self._intents, stream=stream, on_uncertain="continue", **options).stopped
+            if stop is None or waits_for_restore(stop) or self.is_unconfirmed():
+                return
 
     def consumer(self) -> contextlib.AbstractContextManager[object]:
         return self.j.consumer(
@@ -108,7 +128,7 @@ class Service:
             if stop is None:
                 if self.j.sequence(stream) == sequence:  # Otherwise, a chain has added its second event.
                     return True
-            elif self._is_uncertain(stop.key) or self.is_unconfirmed():
+            elif self._is_uncertain(stop.key) or waits_for_restore(stop) or self.is_unconfirmed():
                 return False
             else:
                 assert stop.reason != "conflict", stop
@@ -181,11 +201,13 @@ def serve(location: str, directory: Path, orders: list[Order], *, has_operator: 
             service.decide()
         for order in orders:
             service.request(order)
-        while not service.recover() and not is_unconfirmed:
-            continue  # The provider fails only once for each planted fault.
+        service.recover("recover")
         if not has_workers:
             service.fulfil()
-        if not is_unconfirmed:
+        if Admin(service.j).status().held_streams:  # Waiting for the consumer could take until the release.
+            if not has_workers:
+                service.recover("consume", from_cursor="orders", start="beginning")
+        elif not is_unconfirmed:
             with contextlib.nullcontext() if has_workers else service.consumer():
                 service.wait_for_consumer()
         return service.count_unfinished()

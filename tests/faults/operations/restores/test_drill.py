@@ -40,6 +40,7 @@ def new_drill(processes: Processes, tmp_path: Path, request: pytest.FixtureReque
 def check(result: Result, *, has_logs: bool) -> None:
     print(result.totals())
     assert result.violations(has_logs=has_logs) == []
+    assert bool(result.held_streams) == has_logs
     assert any(fault in KILLS for _, fault in result.faults)
     idempotent = {each.name for each in result.effects if each.kind == "idempotent"}
     assert {reason for name, reason, _ in result.decisions if name in idempotent} <= {"refused"}

@@ -17,10 +17,14 @@ class Result:
     deliveries: Counter[str]
     decisions: list[list[str]]
     faults: list[list[str]]
-    sent_unconfirmed: set[str]
+    sent_early: set[str]
+    held_streams: int
 
     def harms(self) -> list[tuple[str, Order]]:
-        """Return each effect that was repeated or lost, contradicted an earlier one, or preceded a confirmation."""
+        """Return each effect that was repeated or lost, contradicted an earlier one, or was sent early.
+
+        An effect is early if it was sent before the confirmation, or while its stream was held.
+        """
         ranks = {name: rank for rank, name in enumerate(self.deliveries)}
         found = []
         for effect in self.effects:
@@ -28,7 +32,7 @@ class Result:
             other = opposite(effect.name)
             if count > 1:
                 found.append(("repeated", effect))
-            if effect.name in self.sent_unconfirmed:
+            if effect.name in self.sent_early:
                 found.append(("early", effect))
             if other in ranks:
                 if count and ranks[other] < ranks[effect.name]:
@@ -45,6 +49,7 @@ class Result:
         totals = Counter(effects=len(self.deliveries), kills=sum(fault in KILLS for _, fault in self.faults))
         totals.update(harm for harm, _ in self.harms())
         totals["decisions"] = len(self.decisions)
+        totals["held streams"] = self.held_streams
         return totals
 
     def _is_known_limit(self, harm: str, effect: Order, *, has_logs: bool) -> bool:

@@ -30,10 +30,11 @@ ACTIONS = {
     "back-up": Shop.back_up,
     "restore": Shop.restore,
     "confirm": Shop.confirm,
+    "release": Shop.release,
     "decide": Shop.decide,
     "change": Shop.change,
 }
-VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed")
+VIOLATIONS = ("repeated", "lost", "contradicted", "stuck", "early", "mixed", "green")
 LIMITS = ("misled", "needless-conflict")
 ROUNDS_MAX = 6
 
@@ -94,6 +95,8 @@ def _possible_actions(shop: Shop) -> list[str]:
         actions.append("back-up")
     if not shop.is_confirmed:
         actions.append("confirm")
+    if shop.can_release():
+        actions.append("release")
     if shop.needs_operator():
         actions.append("decide")
     if shop.can_change():
@@ -114,9 +117,12 @@ def _possible_calls(shop: Shop) -> list[str]:
 
 
 def _finish(shop: Shop) -> bool:
-    """Confirm, call and decide while the provider works. Return whether the order has come to an end."""
+    """Confirm, resubmit, release and decide while the provider works. Return whether the order has come to an end."""
     if not shop.is_confirmed:
         shop.confirm()
+        shop.call(Fate.SUCCEED)
+    if shop.is_held:  # The last call has resubmitted the order.
+        shop.release()
         shop.call(Fate.SUCCEED)
     for _ in range(ROUNDS_MAX):
         if shop.needs_operator():
@@ -141,6 +147,8 @@ def _judge(shop: Shop, history: History, *, has_finished: bool) -> str:
         return "early"
     if shop.has_mixed_addresses:
         return "mixed"
+    if shop.was_wrongly_green:
+        return "green"
     if shop.has_conflict:  # If the logs seem to have a gap, even a content that no effect has used must match.
         if shop.shipped_to - {shop.address}:
             return "right"

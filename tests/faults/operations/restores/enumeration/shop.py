@@ -14,7 +14,7 @@ from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUnresolvedError
 from journal.testing import ManualClock
 from tests.faults.operations.provider import DELIVERED, Fate, Lookup, PermanentError, Provider
-from tests.support.restores import confirm_despite_lost_answers
+from tests.support.restores import confirm_despite_gaps
 
 ORDER = "order-7"
 CALL_INTERVAL_SECONDS = 60
@@ -47,14 +47,17 @@ class Shop:
     def __init__(self, kind: Kind, directory: Path, stack: contextlib.ExitStack) -> None:
         self.kind = kind
         self.is_confirmed = True
+        self.is_held = False
         self.has_finished = False
-        self.has_called_early = False  # The shipment was sent or looked up before a confirmation.
+        self.has_called_early = False  # The provider was called before a confirmation, or got a new request in a hold.
+        self.was_wrongly_green = False
         self.address = "home"
         self.shipped_to: set[str] = set()  # the addresses of all requests, whatever has become of them
         self.has_mixed_addresses = False  # The shipment to one address was sent or looked up for another.
         self.has_conflict = False
         self.is_refunded = False
         self.decisions = 0
+        self._has_succeeded = False  # The logs show a success of the shipment.
         self._stack = stack
         self._paths = (directory / str(number) for number in itertools.count())
         self._clock = ManualClock()
@@ -73,13 +76,15 @@ class Shop:
         self._clock.advance(CALL_INTERVAL_SECONDS)
         self._fate = fate
         self.has_finished = self._request()
+        self._note_success()
 
     def change(self) -> None:
         """Let the client send the order with another address, under the same ID."""
         self.address = "office" if self.address == "home" else "home"
 
     def can_change(self) -> bool:
-        return self.kind.route == "intent" and not self.is_confirmed and not any(self.j.read("orders"))
+        is_restoring = self.is_held or not self.is_confirmed
+        return self.kind.route == "intent" and is_restoring and not self._has_order()
 
     def back_up(self) -> None:
         self._backup = next(self._paths)
@@ -93,11 +98,27 @@ class Shop:
         self.j.close()
         self.j = self._stack.enter_context(self._open(location))
         self.is_confirmed = False
+        self.is_held = False
 
     def confirm(self) -> None:
         # The logs are complete, but the jump between two restores in one second looks like a gap.
-        confirm_despite_lost_answers(self.j, [self._log], "orders")
+        confirm_despite_gaps(self.j, [self._log])
         self.is_confirmed = True
+        status = Admin(self.j).status()
+        self.is_held = status.held_streams > 0
+        is_unaccounted_for = self._has_succeeded and self.j.record(ORDER) is None
+        if self.is_held or is_unaccounted_for:
+            self.was_wrongly_green |= not status.needs_operator
+
+    def can_release(self) -> bool:
+        return self.is_held and self._has_order()
+
+    def release(self) -> None:
+        """Release the order's stream, by its name if the order has changed or a decision about it was lost."""
+        release = partial(Admin(self.j).release, actor="operator", reason="resubmitted")
+        if release().still_held:
+            assert release(["orders"]).still_held == 0
+        self.is_held = False
 
     def needs_operator(self) -> bool:
         return any(self.j.effects(phase="uncertain"))
@@ -118,6 +139,14 @@ class Shop:
             actor="operator",
             reason="checked",
         )
+        self._note_success()
+
+    def _has_order(self) -> bool:
+        return any(self.j.read("orders"))
+
+    def _note_success(self) -> None:
+        record = self.j.record(ORDER)
+        self._has_succeeded |= record is not None and record.phase == "accepted"
 
     def _request(self) -> bool:
         """Take the order, and return whether its work has ended."""
@@ -170,6 +199,8 @@ class Shop:
 
     def _send(self) -> str:
         self._note_call()
+        only_fetches_result = self._has_succeeded and self.kind.guarantee != "plain"
+        self.has_called_early |= self.is_held and not only_fetches_result
         self.shipped_to.add(self.address)
         return self.provider.send(current_attempt().idempotency_key, self._fate)
 

@@ -1,0 +1,1 @@
+"""Loses every short history of one subscription, and checks that its stream is held until it is released."""
