@@ -11,7 +11,6 @@ import msgspec
 
 import journal
 from journal import NotPerformed
-from journal.admin import Admin
 from journal.testing import ManualClock
 
 
@@ -106,22 +105,6 @@ def confirm_despite_gaps(j: journal.Journal, logs: list[Path], **options: Any) -
         j.confirm_restored(logs=logs, max_missing=missing, **options)
         return missing
     return 0
-
-
-def confirm_despite_lost_answers(j: journal.Journal, logs: list[Path], consumer: str, **options: Any) -> None:
-    """Act like `confirm_despite_gaps`, even if the restore has undone the skip or resend that a `resolve` recorded.
-
-    The operator will check those effects again, and so takes the guide's way out: pause, confirm and resume.
-    """
-    try:
-        confirm_despite_gaps(j, logs, **options)
-    except ValueError as error:
-        if not re.search("the (skip|resend) of event", str(error)):
-            raise
-        admin = Admin(j)
-        admin.pause(consumer, actor="operator", reason="restore")
-        confirm_despite_gaps(j, logs, **options)
-        admin.resume(consumer, actor="operator", reason="restore")
 
 
 def refuse(*_: object) -> None:
