@@ -124,7 +124,12 @@ class Service:
         """Run a stream's effects, one at a time so that a kill interrupts only one. Return whether all have settled."""
         while True:
             sequence = self.j.sequence(stream)
-            stop = self.j.recover(intents=self._fulfilment, stream=stream).stopped
+            try:
+                stop = self.j.recover(intents=self._fulfilment, stream=stream).stopped
+            except JournalBusyError as error:
+                if error.stream != stream:
+                    raise
+                return False  # The stream is held, and the chain's second command is not among its lost ones.
             if stop is None:
                 if self.j.sequence(stream) == sequence:  # Otherwise, a chain has added its second event.
                     return True
