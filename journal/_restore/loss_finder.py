@@ -15,7 +15,6 @@ from journal._effects.steps import command_event_id
 from journal._format.records import LostRow, is_erased
 from journal._format.tables import RELEASED_WORK
 from journal._log import cursors, outbox
-from journal._log.streams import read_epoch
 from journal._restore import lost_work
 from journal._restore.log_coverage import LostPositions
 from journal._timers import rows as timer_rows
@@ -37,7 +36,8 @@ class LossFinder:
         for line in lines:
             if loss := self._loss_in(line):
                 self._add(loss)
-                if "\\n" in loss.name:  # In logfmt, a line break looks the same, so hold the stream under both names.
+                may_have_line_break = "\\n" in loss.name and loss.kind != lost_work.EFFECT_ERASURE
+                if may_have_line_break:  # In logfmt, a line break looks the same, so hold both names.
                     self._add(msgspec.structs.replace(loss, name=loss.name.replace("\\n", "\n")))
             yield line
         for last in self._last_states.values():
@@ -82,25 +82,24 @@ class LossFinder:
         """Return the loss of a change that appends no record. Its line has the journal's head at that time."""
         if not self._lost.may_lack_action(line.position):
             return None
-        # If nothing was recorded between the change and the backup, only the journal can tell which came first.
-        is_lost = line.position in self._lost
         stream, op_id = line.text("stream"), line.text("op_id")
+        # If nothing was recorded between the change and the backup, only the journal can tell which came first. Once
+        # the stream has moved on, it no longer can, and we have to assume the loss.
+        (last_event,) = self._store.get([_store.STREAMS + stream.encode()]) if stream else [None]
+        has_moved_on = last_event is not None and last_event.position > line.position
+        is_lost = line.position in self._lost or has_moved_on
         match line.fields:
             case {"event": "outbox_refused"}:
-                return _loss(line, "outbox refusal") if is_lost or self._is_entry_back(stream, op_id) else None
+                return _loss(line, "outbox refusal") if is_lost or self._is_entry_waiting(stream, op_id) else None
             case {"action": "cancel_timer"}:
                 return _loss(line, "timer cancellation") if is_lost or self._has_timer(stream, op_id) else None
             case {"action": "erase", "stream": _}:
-                return _loss(line, "erasure") if is_lost or not self._is_erased(stream) else None
+                return _loss(line, "erasure") if is_lost or not self._is_erased(stream, last_event) else None
             case {"action": "erase"}:  # The line doesn't name the effect's stream, so its key stands in for one.
-                return LostRow(line.text("key"), "erasure of an effect", line.position)
+                return LostRow(line.text("key"), lost_work.EFFECT_ERASURE, line.position)
         return None
 
-    def _is_entry_back(self, stream: str, op_id: str) -> bool:
-        """Return whether an outbox entry is waiting again, or has even been appended since."""
-        epoch = read_epoch(self._store, stream)
-        if any(self._store.get([_store.identity_key(stream, epoch.number, op_id)])):
-            return True
+    def _is_entry_waiting(self, stream: str, op_id: str) -> bool:
         entries = outbox.list_entries(self._store)
         return any((each.stream, each.op_id, each.reason) == (stream, op_id, None) for each in entries)
 
@@ -108,8 +107,7 @@ class LossFinder:
         timers = timer_rows.read_stream(self._store, stream)
         return any(op_id in (timer.op_id, timer.name) for timer in timers)
 
-    def _is_erased(self, stream: str) -> bool:
-        (last,) = self._store.get([_store.STREAMS + stream.encode()])
+    def _is_erased(self, stream: str, last: _store.Row | None) -> bool:
         has_data = last is not None and not is_erased(self._store.read_records([last.position])[0].record)
         return not has_data and not timer_rows.read_stream(self._store, stream)
 

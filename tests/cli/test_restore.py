@@ -251,15 +251,13 @@ def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: 
     assert len(calls) == 2  # The refusal and the payment.
 
 
-def test_cancellation_in_an_impossible_stream_can_be_listed_and_released(live: Journal) -> None:
+def test_cancellation_in_an_impossible_stream_is_an_unreadable_line(live: Journal) -> None:
     live.cron("ann lee", "owed", "0 0 1 1 *", "UTC", name="wages")
     live.backup("copy")
     Admin(live).cancel_timer("ann lee", "wages", **SIGNED)
     LOG.write_text(LOG.read_text().replace("ann lee", r"\ud800"))
 
-    assert "Still held: 1." in run(*CONFIRM, "--logs", LOG).stdout
-    (loss,) = run_json("status", "copy")[0]["lost"]
-    assert run("store", "release", "copy", loss["name"], "--reason", "damaged line").exit_code == 0
+    assert "cannot read line" in run(*CONFIRM, "--logs", LOG).stderr
 
 
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:

@@ -60,11 +60,12 @@ _ADVICE: Final = {
     "reset": "The restore has undone a stream's reset. Check the stream, release it by name, and then reset it again "
     "in your service's code if its old events should still go.",
     "erasure": "The restore has brought back an erased stream. Erase it again with `journal erase --stream`.",
-    "erasure of an effect": "The restore has brought back an erased effect, which is listed under its key. Erase it "
+    lost_work.EFFECT_ERASURE: "The restore has brought back an erased effect, which is listed under its key. Erase it "
     "again with `journal erase --effect`.",
     "timer cancellation": "Repeat a lost timer cancellation with `journal cancel-timer`, or the timer will fire.",
     "outbox refusal": "An enqueued event was refused, and an operator may have discarded it. If `journal store outbox` "
-    "lists it and it must not be appended, run `journal store outbox discard` before you release its stream.",
+    "lists it and it must not be appended, run `journal store outbox discard` before you release its stream. "
+    "If it was appended before the confirmation, it is listed as an 'other event'. Skip and dismiss it then.",
 }
 """What to do about each kind of loss, or each state of a request that has come back differently."""
 _REFUSED_STREAM: Final = re.compile(r"""stream ('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*") is held after a restore""")

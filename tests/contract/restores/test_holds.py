@@ -14,7 +14,7 @@ from journal import Committed, Execute, Intent, Journal, NotPerformed, Reducer, 
 from journal._restore import release
 from journal.admin import Admin, Released
 from journal.errors import InvalidCompactionError, JournalBusyError
-from tests.support.cli import json_logger
+from tests.support.cli import json_logger, run_json
 from tests.support.races import Races
 from tests.support.stubs import Clock, Stub
 from tests.support.threads import wait_until
@@ -734,6 +734,30 @@ def test_discarded_outbox_entry_is_not_appended(postgres_url: str, tmp_path: Pat
         admin.release(["ann"], **BY)
 
         assert (j.drain(), admin.status().needs_operator) == (0, False)
+
+
+@pytest.mark.slow
+def test_discarded_outbox_entry_that_was_appended_early_is_listed(postgres_url: str, tmp_path: Path) -> None:
+    def reject(*_: object) -> None:
+        raise Refused("fraud")
+
+    service = OutboxService(postgres_url, tmp_path)
+    with service.open(postgres_url, validate=reject) as j:
+        j.effect("mail", run=lambda: None)
+        service.enqueue(j, "ann", "refund")
+        j.backup(service.backup)
+        j.drain()
+    journal.restore(service.backup, f"{postgres_url}_restored")
+
+    with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
+        j.drain()
+        j.confirm_restored(logs=[service.log])
+
+    (status,) = run_json("status", f"{postgres_url}_restored")
+    assert [(loss["kind"], loss["op_id"]) for loss in status["lost"]] == [
+        ("outbox refusal", "refund"),
+        ("other event", "refund"),
+    ]
 
 
 # Releasing

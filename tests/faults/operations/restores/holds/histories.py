@@ -53,9 +53,14 @@ def run(history: History, directory: Path, target: str) -> str:
 
 def _lose_and_restore(service: Service, history: History) -> str:
     service.request("cancel", BYSTANDER)  # This gives the backup a time, and the log a line.
+    decided_at = None
     for step in history.saved:
-        _take(service, step)
+        has_changed = _take(service, step)
+        if has_changed and step == "cancel-timer":
+            decided_at = service.j.head()
     service.back_up()
+    # A decision appends no record. If it ends the backup and the stream then moves on, nothing shows that it survived.
+    has_doubtful_decision = decided_at == service.j.head() and history.orders_again
     saved_charges = service.charges(CUSTOMER)
     changes = [_take(service, step) for step in history.lost]
     due_charges = service.due_charges(CUSTOMER)
@@ -67,7 +72,7 @@ def _lose_and_restore(service: Service, history: History) -> str:
     if service.charges(CUSTOMER) != saved_charges:
         _require(service.admin.status().needs_operator, "green although a charge is missing")
 
-    if not any(changes):
+    if not any(changes) and not has_doubtful_decision:
         _require(not service.admin.status().held_streams, "held although nothing was lost")
         ending = "not held"
     elif history.orders_again:
