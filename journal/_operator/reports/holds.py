@@ -46,7 +46,7 @@ _ADVICE: Final = {
     "a lost request under a new ID, whose effects would happen twice. If so, skip and dismiss it before you release "
     "the stream by name.",
     lost_work.OTHER_TIMER_COMMAND: "'Other timer command' marks a command that changed the stream's timers after the "
-    "restore, before the hold. Resubmitting an earlier request may undo it, so check `journal timers` before you "
+    "restore, before the hold. Resubmitting an earlier request may undo it, so check the timers before you "
     "release the stream by name.",
     "skip": _SKIP_ADVICE,
     "dismiss": _SKIP_ADVICE,
@@ -71,20 +71,20 @@ _ADVICE: Final = {
 _REFUSED_STREAM: Final = re.compile(r"""stream ('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*") is held after a restore""")
 
 
-class Listing(NamedTuple):
+class LackingList(NamedTuple):
     """The oldest losses that are not back. If `is_cut` is set, there may be more."""
 
     losses: list[Loss]
     is_cut: bool
 
 
-def list_lacking(store: _store.Store, limit: int | None) -> Listing:
+def list_lacking(store: _store.Store, limit: int | None) -> LackingList:
     """Return what the held streams and consumers still lack. With a `limit`, the work is bounded too."""
     checked = islice(lost_work.read_all(store), None if limit is None else CHECKED_MAX)
     lacking = lost_work.describe_lacking(store, checked)
     losses = list(islice(lacking, limit))
     has_unchecked = limit is not None and store.count(LOST_WORK) > CHECKED_MAX
-    return Listing(losses, is_cut=has_unchecked or next(lacking, None) is not None)
+    return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
 
 
 def advice_for(loss: Loss) -> str:

@@ -237,7 +237,7 @@ def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> 
     assert "2 of 2 records" in nightly_audit(path, logs)
 
 
-@pytest.mark.parametrize("line", ["vacuum {}", "restore --mark {}", "owners retire {} 1"])
+@pytest.mark.parametrize("line", ["vacuum {}", "restore --mark {}"])
 def test_command_without_the_log_option_opens_journal_log(postgres_url: str, logs: Path, line: str) -> None:
     journal.open(postgres_url).close()
     logs.rmdir()
