@@ -262,6 +262,7 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
 
         operator.resubmit(server.client)
         customers.pass_an_hour()  # No timer that a lost request had cancelled or replaced may fire.
+        wait_until(lambda: server.client.get("/seats/unsold/bookings/newcomer").json()["status"] == "expired")
         operator.release()
 
         # Each of the two buyers had held a seat, checked out and paid.
@@ -276,7 +277,7 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
         assert operator.list_missing() == unaccounted
 
         operator.acknowledge_missing()
-        assert operator.is_all_clear()
+        assert operator.is_all_clear(), cli.run("status", location).output
 
     assert requests_to_stripe == []
     charge_count = len(stripe.records("charge"))
