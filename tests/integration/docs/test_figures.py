@@ -60,10 +60,12 @@ def measured_version(path: Path) -> str:
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     results = (ROOT / "benchmarks/results").rglob("*.md")
     current = [path for path in results if "-rc" not in path.name]  # Older results are named after their version.
-    [version] = {measured_version(path) for path in current}
+    restore = ROOT / "benchmarks/results/scale/restore.md"  # Its section names its own version.
+    [version] = {measured_version(path) for path in current if path != restore}
     introduction = read(PAGE).partition("\n#")[0]
 
     assert version in introduction
+    assert f"With {measured_version(restore)}, we restored" in read(PAGE)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +86,9 @@ def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple
     assert select(saved(part, caption), *columns) in quoted_tables()
 
 
-@pytest.mark.parametrize("part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2)])
+@pytest.mark.parametrize(
+    "part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2), ("scale/restore", 1)]
+)
 def test_every_row_is_quoted_for_both_stores(part: str, column: int) -> None:
     pairs = zip(saved(part, "## LMDB"), saved(part, "## PostgreSQL"), strict=True)
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from journal._core import holds
-from journal._effects.after_restore import lost_attempts
 from journal._restore import lost_work
 from journal._restore.loss_finder import LossFinder
 from tests.faults.operations.restores.holds.histories import History, ViolationError, histories, run
@@ -43,7 +42,7 @@ def test_every_kind_of_loss_is_held_on_postgres(tmp_path: Path, new_postgres_url
 @pytest.mark.parametrize(
     "target,attribute,bug,violation",
     [
-        pytest.param(lost_attempts, "_is_event_held", lambda *_: False, "sent a charge", id="effects-ignore-holds"),
+        pytest.param(holds, "is_held", lambda *_: False, "sent a charge", id="effects-ignore-holds"),
         pytest.param(holds, "check_request", lambda *_: None, "accepted a new request", id="writes-ignore-holds"),
         pytest.param(holds, "with_waiting_timers", lambda *_: set(), "accepted a new|fired", id="timers-ignore-holds"),
         pytest.param(LossFinder, "_lost_decision", lambda *_: None, "not held|charged", id="decisions-hold-nothing"),
