@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import chain, islice
+from itertools import chain
 
 from msgspec.structs import replace
 
 from journal import _store
 from journal._core.requests import Context, Read, Steps
+from journal._core.rows import pages
 from journal._format.records import TimerRow
 from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
 from journal._store import Reader, SpaceClass, Write
@@ -102,6 +103,4 @@ def _streams_with_timers(reader: Reader) -> list[str]:
 
 
 def _batches(streams: Iterable[str]) -> Iterator[list[str]]:
-    remaining = iter(streams)
-    while batch := list(islice(remaining, rows.STREAMS_PER_COMMIT)):
-        yield batch
+    return pages(streams, rows.STREAMS_PER_COMMIT)

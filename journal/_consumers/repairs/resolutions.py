@@ -18,6 +18,7 @@ from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
 from journal._core.requests import Context, Read, Steps
+from journal._core.rows import pages
 from journal._effects import ledger
 from journal._format import records
 from journal._format.records import ActionRow, CursorRow, OperationRecord, StoredEffectEvent
@@ -95,8 +96,7 @@ def wake_held_events(ctx: Context) -> Steps[None]:
     """End the backoff of the events that have waited for a restore, because their streams may have been released."""
     for saved in (yield from Read(read_cursors, is_long=True)):
         positions = yield from Read(partial(_find_held_events, saved.name), is_long=True)
-        for start in range(0, len(positions), _store.PAGE_RECORDS):
-            page = positions[start : start + _store.PAGE_RECORDS]
+        for page in pages(positions):
             yield _store.Decision(partial(_waking, saved.name, page, ctx.now()))
 
 

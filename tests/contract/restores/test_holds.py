@@ -690,6 +690,20 @@ class OutboxService:
         with psycopg.connect(self.url.partition("?")[0]) as connection:
             j.enqueue(connection, stream, text, op_id=text)
 
+    def lose_discarded_refund(self) -> None:
+        """Restore a backup in which a refund still waits, although it was then refused and discarded."""
+
+        def reject(*_: object) -> None:
+            raise Refused("fraud")
+
+        with self.open(self.url, validate=reject) as j:
+            j.effect("mail", run=lambda: None)
+            self.enqueue(j, "ann", "refund")
+            j.backup(self.backup)
+            j.drain()
+            Admin(j).discard_outbox(Admin(j).outbox()[0].id, **BY)
+        journal.restore(self.backup, f"{self.url}_restored")
+
 
 @pytest.mark.slow
 def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path: Path) -> None:
@@ -713,17 +727,8 @@ def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path
 
 @pytest.mark.slow
 def test_discarded_outbox_entry_is_not_appended(postgres_url: str, tmp_path: Path) -> None:
-    def reject(*_: object) -> None:
-        raise Refused("fraud")
-
     service = OutboxService(postgres_url, tmp_path)
-    with service.open(postgres_url, validate=reject) as j:
-        j.effect("mail", run=lambda: None)
-        service.enqueue(j, "ann", "refund")
-        j.backup(service.backup)
-        j.drain()
-        Admin(j).discard_outbox(Admin(j).outbox()[0].id, **BY)
-    journal.restore(service.backup, f"{postgres_url}_restored")
+    service.lose_discarded_refund()
 
     with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
         admin = Admin(j)
@@ -738,16 +743,8 @@ def test_discarded_outbox_entry_is_not_appended(postgres_url: str, tmp_path: Pat
 
 @pytest.mark.slow
 def test_discarded_outbox_entry_that_was_appended_early_is_listed(postgres_url: str, tmp_path: Path) -> None:
-    def reject(*_: object) -> None:
-        raise Refused("fraud")
-
     service = OutboxService(postgres_url, tmp_path)
-    with service.open(postgres_url, validate=reject) as j:
-        j.effect("mail", run=lambda: None)
-        service.enqueue(j, "ann", "refund")
-        j.backup(service.backup)
-        j.drain()
-    journal.restore(service.backup, f"{postgres_url}_restored")
+    service.lose_discarded_refund()
 
     with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
         j.drain()
