@@ -10,9 +10,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from journal import _store, errors
 from journal._consumers.control import Control
-from journal._consumers.progress import failures
+from journal._consumers.progress import failures, handover
 from journal._consumers.progress.lag import has_unread
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.progress.positions import WalkPositions, next_cursor
@@ -70,7 +72,7 @@ class Consumer(ABC):
         self.control = control
         self._ctx = ctx
         self._hooks = hooks
-        self._cursor = OwnedCursor(ctx, name, stream, control, kind=self._kind)
+        self._cursor = OwnedCursor(ctx, hooks.schema, name, stream, control, kind=self._kind)
         self._retry = retry
 
     @abstractmethod
@@ -155,7 +157,8 @@ class Consumer(ABC):
                 return
             failures.report(self._ctx, cursor.name, cause)
             row, delay = failures.after_failure(self._ctx, cursor.row, cursor.position, cause, self._retry)
-            yield from cursor.save_failure(row)
+            unreadable = yield from handover.find_unreadable(self._hooks.schema, cause)
+            yield from cursor.save_failure(replace(row, unreadable=unreadable))
             yield failures.log_line(self._ctx, cursor.name, row, cause)
             if isinstance(cause, failures.FatalError):
                 raise cause

@@ -486,6 +486,30 @@ def consume(path: str, *, provider: str) -> None:
         j.consume("mail", intents=intents, start="beginning")
 
 
+class Ordered(msgspec.Struct, tag=True):
+    pass
+
+
+class Cancelled(msgspec.Struct, tag=True):
+    pass
+
+
+def old_release(path: str, *, provider: str, concurrency: int) -> None:
+    """Run a consumer and a projection that know only `Ordered` and `Cancelled`, and report what they handle."""
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("mail"), lambda: report("sent", op_id=event.op_id))]
+
+    applied = [0]
+    with (
+        journal.open(path, events=Ordered | Cancelled) as j,
+        j.consumer("mail", intents=intents, start="beginning", concurrency=concurrency),
+        j.projection("orders", apply=lambda page: applied.append(page[-1].position), checkpoint=lambda: applied[-1]),
+    ):
+        report("ready")
+        read_command()
+
+
 SCENARIOS: dict[str, Callable[..., None]] = {
     "call": call,
     "append": append,
@@ -508,6 +532,7 @@ SCENARIOS: dict[str, Callable[..., None]] = {
     "wait_for_ever": wait_for_ever,
     "compact": compact,
     "consume": consume,
+    "old_release": old_release,
 }
 
 

@@ -1,6 +1,7 @@
 """The main loop of a consumer that has several workers. Start reading at `Coordinator._step`.
 
-It ends only if the consumer is stopping, if its cursor was moved or taken over, or if the journal cannot be used.
+It ends only if the consumer is stopping, if its cursor was moved or taken over, if another process has asked for the
+cursor, or if the journal cannot be used.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ class Coordinator:
         pause = partial(_pause, ctx, retry)
         scheduler: EventScheduler = Scheduler(cursor.row.last_read, options.concurrency, pause, ctx.random)
         self._scheduler = scheduler
-        self._attempts = Attempts(ctx, cursor, scheduler, actions, retry)
+        self._attempts = Attempts(ctx, hooks.schema, cursor, scheduler, actions, retry)
         self._feed = Feed(ctx, cursor, source, self._settler, scheduler, actions)
         self._saver = Saver(ctx, cursor, scheduler, self._attempts, actions)
         self._has_cursor_changed = False
@@ -282,6 +283,8 @@ class Coordinator:
         if row is None or _is_moved(old, row, new, self._scheduler.last_added):
             raise CursorLostError
         cursor.continue_from(row)
+        if row.successor:  # The next `claim` hands the cursor over, once the running effects have ended and are saved.
+            self._halts.stop_all(CursorChangedError())
         if new:  # Any action resets the count of crashes.
             self._saver.crashes = 0
 

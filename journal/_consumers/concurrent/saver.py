@@ -153,6 +153,7 @@ class Saver:
         if summary.deferred or summary.failed:
             waiting = WaitingCounts(**asdict(summary), first_stuck=self._attempts.first_stuck())
             row = replace(row, active_at=self._ctx.now())  # The cursor may stay where it is for days.
+        row = replace(row, unreadable=self._attempts.last_unreadable())
         return replace(row, read_through=max(scheduler.read_through, row.cursor), waiting=waiting)
 
     def _changed_rows(self) -> Steps[deferred.Rows]:

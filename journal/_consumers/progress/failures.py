@@ -63,7 +63,7 @@ def end_of_grace(cause: Stop | Exception | None) -> int | None:
 def after_progress(ctx: Context, row: CursorRow, position: int) -> CursorRow:
     """Return a cursor's row after a round that has reached a position."""
     at = row.at if position == row.cursor else ctx.now()
-    return replace(row, cursor=position, at=at, failure=None, crashes=0, is_resting=False)
+    return replace(row, cursor=position, at=at, failure=None, crashes=0, is_resting=False, unreadable=0)
 
 
 def after_failure(

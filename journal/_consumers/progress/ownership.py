@@ -8,6 +8,7 @@ else has changed the row, unless the change is only progress that `recover` has 
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -16,19 +17,25 @@ from journal._consumers.control import Control
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.deferred import delete_void_rows, read_failures
 from journal._consumers.progress.failures import NEEDS_HANDLER, after_progress
+from journal._consumers.progress.handover import can_decode
 from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, StoppingError
 from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, RECOVER_KIND, next_revision
+from journal._log.schemas import Schema
 from journal.errors import JournalError
 
 
 class OwnedCursor(CursorView):
     """A saved cursor that this handle owns, or is waiting to own."""
 
-    def __init__(self, ctx: Context, name: str, stream: str | None, control: Control, *, kind: str) -> None:
+    def __init__(
+        self, ctx: Context, schema: Schema, name: str, stream: str | None, control: Control, *, kind: str
+    ) -> None:
         super().__init__(ctx, name, stream, is_read_model=kind == READ_MODEL_KIND)
         self._kind = kind
+        self._schema = schema
         self._control = control
+        self._has_asked = False  # whether this handle has ever named itself as the successor
         self._orphaned_at: int | None = None  # the position at which this process lacks the intent of an effect
 
     def create(self, position: int) -> Steps[None]:
@@ -38,10 +45,16 @@ class OwnedCursor(CursorView):
         yield from self._swap(None, row)
 
     def claim(self) -> Steps[bool]:
-        """Try to become the owner, and return whether that succeeded."""
+        """Try to become or remain the owner, and return whether that succeeded. Call it only between rounds."""
         self._restored_at = self._ctx.store.restored_at
-        row = yield from Read(self._read_if_free, is_long=True)
-        if row is None:
+        row, is_free = yield from Read(self._read_whether_free, is_long=True)
+        if not is_free:
+            if row.unreadable:
+                yield from self._ask_for_handover(row)
+            return False
+        is_wanted_elsewhere = row.owner == self._ctx.store.owner and row.successor
+        if is_wanted_elsewhere and (yield from Read(partial(_has_successor, row), is_long=True)):
+            yield from self._swap(row, replace(row, owner=row.successor, successor=0, unreadable=0))
             return False
         has_died = row.owner not in (0, self._ctx.store.owner) and not row.is_resting
         self.row = replace(
@@ -53,9 +66,28 @@ class OwnedCursor(CursorView):
             active_at=self._ctx.now(),
             crashes=row.crashes + has_died,
             is_resting=False,
+            unreadable=0,
+            successor=0,
         )
         self.position = row.cursor
         return (yield from self._swap(row, self.row))
+
+    def _ask_for_handover(self, seen: CursorRow) -> Steps[None]:
+        """Name this handle as the successor, if it can decode the owner's unreadable event and no other has asked."""
+        if (yield from Read(partial(_has_successor, seen), is_long=True)):
+            return
+        if not (yield from Read(partial(can_decode, self._schema, seen.unreadable), is_long=True)):
+            return
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            # An owner with several workers keeps saving its progress in other streams, so compare only these fields.
+            row = self.read(reader)
+            if row is None or (row.owner, row.successor) != (seen.owner, seen.successor) or not row.unreadable:
+                return _store.Write()
+            return self._write(replace(row, successor=self._ctx.store.owner))
+
+        self._has_asked = True
+        yield _store.Decision(decide)
 
     def start_deferring(self) -> Steps[None]:
         """Give the row a `read_through`, unless it has one."""
@@ -84,14 +116,18 @@ class OwnedCursor(CursorView):
 
     def release(self) -> Steps[None]:
         """Save the position, and let another process take over although this handle stays open."""
-        if not self.row.owner:
+        if not self.row.owner and not self._has_asked:
             return
+        handle = self._ctx.store.owner
 
         def decide(reader: _store.Reader, _: object) -> _store.Write:
             row = self.read(reader)
-            return (
-                self._write(replace(row, owner=0, crashes=0)) if row and row.owner == self.row.owner else _store.Write()
-            )
+            if row is not None and row.owner == handle:
+                return self._write(replace(row, owner=0, crashes=0))
+            # Withdraw our request, or the owner would give the cursor to a handle that no longer runs the consumer.
+            if row is not None and row.successor == handle:
+                return self._write(replace(row, successor=0))
+            return _store.Write()
 
         decision = _store.Decision(decide)
         try:
@@ -132,6 +168,8 @@ class OwnedCursor(CursorView):
         is_resting = failure is not None and failure.is_stuck and failure.reason in (None, "failed", NEEDS_HANDLER)
         if failure is not None and failure.not_before:  # A process that took over would wait for the same `RetryAfter`.
             is_resting = False
+        if row.unreadable:  # A process of the same release would fail too. One that can decode the event will ask.
+            is_resting = False
         return self._save(replace(row, is_resting=is_resting or self._orphaned_at is not None))
 
     def _save(self, row: CursorRow) -> Steps[None]:
@@ -148,12 +186,16 @@ class OwnedCursor(CursorView):
             self.row = saved
         self.row = row
 
-    def _read_if_free(self, store: _store.Store) -> CursorRow | None:
+    def _read_whether_free(self, store: _store.Store) -> tuple[CursorRow, bool]:
         row = self.check_usable(self.read(store))
         if row.kind == RECOVER_KIND:  # Its `owner` only serves to count crashes.
-            return row
+            return row, True
         is_offered = row.is_resting and row.cursor != self._orphaned_at
-        return row if row.owner == store.owner or is_offered or not is_running(store, row) else None
+        return row, row.owner == store.owner or is_offered or not is_running(store, row)
+
+
+def _has_successor(row: CursorRow, store: _store.Store) -> bool:
+    return live_owner(store, row.successor) is not None
 
 
 def _without_attempts(row: CursorRow) -> CursorRow:

@@ -92,7 +92,8 @@ class SharedCursor(CursorView):
             saved = self.check(reader)
             if not self._adds_to(saved, row):
                 return _store.Write()
-            new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure, crashes=0, is_resting=False)
+            new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure)
+            new = replace(new, crashes=0, is_resting=False, unreadable=0)
             # A consumer may have claimed the cursor since we looked for a live owner. Clearing `owner` then would let a
             # standby take over while that consumer is still running.
             is_claimed_since = (saved.owner, saved.kind) != (self.row.owner, self.row.kind)

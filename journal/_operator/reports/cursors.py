@@ -22,6 +22,7 @@ from journal._operator.reports.cursor_advice import (
     AVOID_LIMIT_ADVICE,
     HELD_ADVICE,
     IN_DOUBT_LIMIT_ADVICE,
+    OLDER_CODE_ADVICE,
     PAUSED_ADVICE,
     UNORDERED_ADVICE,
     advice_for,
@@ -297,6 +298,8 @@ class _Diagnosis(msgspec.Struct, frozen=True):
             advice = HELD_ADVICE
         if status.error and status.position == self.waiting.saved.first_unordered:
             advice = f"{UNORDERED_ADVICE} {advice}"
+        if status.error and status.is_running and self.row.unreadable:
+            advice = f"{OLDER_CODE_ADVICE} {advice}"
         if status.is_at_limit and advice:
             advice = f"{IN_DOUBT_LIMIT_ADVICE} {AVOID_LIMIT_ADVICE} {advice}"
         return replace(status, advice=advice)
