@@ -106,6 +106,7 @@ def test_show_prints_one_line_per_event(path: Path) -> None:
                 "at most once",
                 "started",
                 "interrupted",
+                'key "charge"',
                 "idempotency_key",
                 "",
                 "The next call with this key looks it up",

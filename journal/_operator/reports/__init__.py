@@ -11,6 +11,7 @@ details             one effect, and the effects that need an operator
 effect_states       the name of an effect's state for an operator, and the advice for it
 headline            the sentence that sums up a status
 key_names           what an effect does, as far as its key shows that
+labels              what people call events and effects
 log_entries         the records of the log, as an operator sees them
 missing_effects     the effects that are missing since a restore
 moves               the text that describes a cursor's move, or the change of a stream's events

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator
 from itertools import chain, islice
@@ -11,28 +12,40 @@ from typing import Final
 import msgspec
 
 from journal import _store
-from journal._effects.ledger import State, idempotency_key, record_of
+from journal._codec.keys import encode_key
+from journal._effects.ledger import State, idempotency_key, read_state, record_of
 from journal._effects.reading import checked_record, effect_pages, read_late_events, state_pages
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._log.streams import Epoch, read_epoch, read_epochs, sequence_of
 from journal._operator.reports.commands import EventCommand, commands_of
 from journal._store import Reader, Row
+from journal.errors import CorruptRecordError, EffectPrunedError
 from journal.values import EffectRecord
 
 _PAGE_EVENTS: Final = 20
 """Each event takes six reads, which are round trips on a remote store."""
 _EFFECTS_MAX: Final = 10
-"""The effects shown for one event, which may have any number of them."""
+"""The effects shown for one event in a list. An event may have any number of them."""
+SINGLE_EVENT_EFFECTS_MAX: Final = 200
+"""The effects shown for an event that has the page to itself."""
+_SEARCHED_PAGES_MAX: Final = 40
+"""The pages of the log in which the effects of the shown events are sought. That is about 10,000 records."""
+_LARGE_PAGE_BYTES: Final = 1_000_000
+"""A page of the log with more bytes of events than this ends the search for an event's effects."""
 
 
 class BrowsedEvent(msgspec.Struct, frozen=True):
-    """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`."""
+    """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`.
+
+    `may_miss_effects` means that the log was too long to search all of it for effects with business keys.
+    """
 
     position: int
     problem: str | None = None
     record: OperationRecord | None = None
     effects: list[EffectRecord] = []
     has_more_effects: bool = False
+    may_miss_effects: bool = False
     commands: list[EventCommand] = []
 
     @property
@@ -60,14 +73,14 @@ def event_page(reader: Reader, stream: str, through: int) -> tuple[list[BrowsedE
         free_bytes -= len(getattr(rows[-1].record, "payload", b""))
         position = reader.last_operation(stream, position - 1)
     hidden = read_epoch(reader, stream).hidden_through
-    return _events(reader, rows, hidden), position if position > hidden else None
+    return _events(reader, rows, hidden, _EFFECTS_MAX), position if position > hidden else None
 
 
-def find_event(reader: Reader, stream: str, op_id: str) -> list[BrowsedEvent]:
+def find_event(reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX) -> list[BrowsedEvent]:
     """Return a list that has the event with an ID, or is empty."""
     found = reader.get([_store.identity_key(stream, read_epoch(reader, stream).number, op_id)])
     hidden = read_epoch(reader, stream).hidden_through
-    return _events(reader, [row for row in found if row], hidden)
+    return _events(reader, [row for row in found if row], hidden, effects_max)
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
@@ -111,30 +124,77 @@ def _start_of(item: EffectRecord | EventCommand) -> tuple[int, int]:
     return item.at if isinstance(item, EventCommand) else item.first_at, item.position
 
 
-def _events(reader: Reader, rows: list[Row], hidden: int) -> list[BrowsedEvent]:
-    # No index leads from an event to an effect whose key the application chose freely. Those that have not
-    # succeeded are few, and matter most.
-    pages = (
-        reader.scan(table, _store.prefix_end(table), _store.PAGE_RECORDS) for table in (_store.OPEN, _store.PHASES)
-    )
-    unaccepted = [row for row in chain(*pages) if row.problem is None]
-    return [_event(reader, row, unaccepted) for row in rows if row.position > hidden]
+def _events(reader: Reader, rows: list[Row], hidden: int, effects_max: int) -> list[BrowsedEvent]:
+    shown = [row for row in rows if row.position > hidden]
+    keys, incomplete = _find_effect_keys(reader, sorted(row.position for row in shown))
+    return [
+        _event(reader, row, list(keys[row.position]), effects_max, may_miss_effects=row.position in incomplete)
+        for row in shown
+    ]
 
 
-def _event(reader: Reader, row: Row, unaccepted: list[Row[StoredEffectEvent]]) -> BrowsedEvent:
+def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, dict[bytes, None]], set[int]]:
+    """Return the keys of the effects of the events at some sorted positions, and the events that may have others.
+
+    No index leads from an event to an effect whose key the application chose freely. However, most effects are
+    recorded soon after their event, and those that have not succeeded are few.
+    """
+    keys: dict[int, dict[bytes, None]] = {position: {} for position in positions}
+
+    def collect(rows: list[Row]) -> None:
+        for row in rows:
+            if isinstance(row.record, StoredEffectEvent) and row.record.event_position in keys:
+                keys[row.record.event_position][row.record.key] = None
+
+    head = reader.head()
+    searched_through = 0
+    last_gap = 0
+    free_pages = _SEARCHED_PAGES_MAX
+    for index, position in enumerate(positions):
+        if position > searched_through + 1:
+            last_gap = position
+        searched_through = max(searched_through, position)
+        # Each event leaves a share for the later ones, whose effects may be anywhere else in the log.
+        for _ in range(free_pages // (len(positions) - index)):
+            page = reader.read_log(searched_through, _store.PAGE_RECORDS) if searched_through < head else []
+            if not page:
+                searched_through = max(searched_through, head)
+                break
+            collect(page)
+            searched_through = page[-1].position
+            free_pages -= 1
+            if sum(len(getattr(row.record, "payload", b"")) for row in page) > _LARGE_PAGE_BYTES:
+                break
+    if searched_through < head:
+        last_gap = head
+
+    for table in (_store.OPEN, _store.PHASES):
+        collect(reader.scan(table, _store.prefix_end(table), _store.PAGE_RECORDS))
+    return keys, {position for position in positions if position < last_gap}
+
+
+def _event(reader: Reader, row: Row, keys: list[bytes], effects_max: int, *, may_miss_effects: bool) -> BrowsedEvent:
     record = row.record
     if not isinstance(record, OperationRecord) or not record.payload:
         return BrowsedEvent(row.position, row.problem)
-    linked = [record_of(each) for each in unaccepted if each.record.event_position == row.position]
     identity = (record.stream, record.epoch, record.op_id)
     pages = effect_pages(reader, None, identity, None, _store.PAGE_RECORDS)
-    by_key = {each.key: each for each in chain(linked, *pages) if each}
-    effects = sorted(by_key.values(), key=attrgetter("first_at", "position"))
+    effects = list(chain(*pages))
+    known = {encode_key(each.key) for each in effects}
+    other_keys = [key for key in keys if key not in known]
+    for key in other_keys[: effects_max + 1]:
+        # An effect that is corrupt or pruned must not hide the rest of the stream.
+        with contextlib.suppress(CorruptRecordError, EffectPrunedError):
+            state = read_state(reader, key)
+            if state and (effect := record_of(state)):
+                effects.append(effect)
+    effects.sort(key=attrgetter("first_at", "position"))
     return BrowsedEvent(
         position=row.position,
         problem=None,
         record=record,
-        effects=effects[:_EFFECTS_MAX],
-        has_more_effects=len(effects) > _EFFECTS_MAX,
+        effects=effects[:effects_max],
+        has_more_effects=len(effects) > effects_max,
+        may_miss_effects=may_miss_effects,
         commands=commands_of(reader, identity),
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from journal._log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, RECOVER_KIND
+from journal._operator.reports import labels
 from journal._operator.reports.cursor_advice import BREAKER_NOTICE, paragraphs_of
 from journal._operator.reports.cursors import consumer_state
 from journal._operator.reports.holds import RELEASE_WARNING, blocking_holds
@@ -16,7 +17,7 @@ from journal.cli.effects import read_listed
 from journal.cli.sections import Facts, print_paragraph, print_section, print_wrapped
 from journal.cli.status import resolutions
 from journal.cli.status.holds import release_command
-from journal.cli.status.report import Report, describe_event, format_moment, shorten
+from journal.cli.status.report import Report, format_moment, shorten
 from journal.cli.tables import Prose
 from journal.values.admin import Pause
 
@@ -27,7 +28,7 @@ _FIXABLE: Final = ("failed", "error", "conflict", "changed", "orphaned", "skippe
 def print_stopped(report: Report, cursor: CursorStatus, pause: Pause | None = None) -> None:
     """Print why a consumer has stopped, and the commands that can let it continue."""
     lag = f" (lag {common.format_seconds(cursor.lag_seconds)})" if cursor.lag_seconds else ""
-    print_section(f"Consumer {cursor.name!r} is {consumer_state(cursor)}{lag}", _facts(cursor, pause))
+    print_section(f"Consumer {cursor.name!r} is {consumer_state(cursor)}{lag}", _facts(report, cursor, pause))
     _print_advice(report, cursor)
     _print_release_commands(report, cursor)
     _print_effect_commands(report, cursor)
@@ -56,13 +57,13 @@ def print_table(report: Report, cursors: list[CursorStatus]) -> None:
             print_wrapped(f"{cursor.name!r} has unread events but no running consumer. They wait until you start one.")
 
 
-def _facts(cursor: CursorStatus, pause: Pause | None) -> Facts:
+def _facts(report: Report, cursor: CursorStatus, pause: Pause | None) -> Facts:
     has_backlog = cursor.blocked_groups and cursor.unread_seconds
     return {
         "Paused": Prose(f"by {pause.actor} at {format_moment(pause.at)}: {pause.reason}") if pause else None,
         "Blocked": describe_blocked(cursor) if cursor.blocked_groups else None,
         "Unread": f"events up to {common.format_seconds(cursor.unread_seconds)} old" if has_backlog else None,
-        "Event": describe_event(cursor.op_id, cursor.stream, cursor.position),
+        "Event": report.describe_event(cursor.op_id, cursor.stream, cursor.position),
         "Error": Prose(cursor.error or ""),
         "Outcome": _describe_outcome(cursor),
         "Delayed": f"until {format_moment(cursor.retry_at)}" if cursor.retry_at else None,
@@ -172,7 +173,7 @@ def _print_cursor_commands(report: Report, cursor: CursorStatus) -> None:
 def _print_failed_events(report: Report, cursor: CursorStatus) -> None:
     stuck_first = sorted(cursor.waiting, key=lambda event: not event.is_stuck and event.reason != "unordered")
     shown = stuck_first[: report.limit]
-    rows = [_failed_event_row(event) for event in shown]
+    rows = [_failed_event_row(report, event) for event in shown]
     print_section(f"Blocked streams in {cursor.name!r}")
     # In an outage, every row would repeat the error that the consumer's section has just shown.
     if any(event.error != cursor.error for event in shown):
@@ -193,10 +194,11 @@ def _waiting_event(cursor: CursorStatus) -> WaitingEvent | None:
     return next((event for event in cursor.waiting if event.position == cursor.position), None)
 
 
-def _failed_event_row(event: WaitingEvent) -> common.Row:
+def _failed_event_row(report: Report, event: WaitingEvent) -> common.Row:
     return {
         "stream": common.format_key(event.stream),
         "position": event.position,
+        "event": labels.event_label(report.store, event.position) or common.format_key(event.op_id),
         "attempts": event.attempts,
         "next attempt": format_moment(event.retry_at) if event.retry_at else "-",
         "behind": event.behind,

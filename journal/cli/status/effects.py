@@ -47,7 +47,7 @@ def print_permanent_failures(report: Report, consumer: str, failures: list[Effec
     for failure in report.entries(failures, _PERMANENT_FAILURES_MAX):
         effect = read_listed(report.admin, failure.key)
         facts = {
-            "Effect": common.format_key(failure.key),
+            "Effect": report.describe_effect(failure.key),
             "Failed": format_moment(failure.at),
             "Error": shorten(failure.error),
             "Group": effect.group if effect else None,
@@ -62,12 +62,13 @@ def print_permanent_failures(report: Report, consumer: str, failures: list[Effec
     print_paragraph("To see an effect's history, and how to resend it:", *commands)
 
 
-def running_facts(effect: RunningCall, now: int) -> Facts:
+def running_facts(report: Report, effect: RunningCall, now: int) -> Facts:
     """Describe an effect that a process is running."""
     return {
-        "Effect": common.format_key(effect.key),
+        "Effect": report.describe_effect(effect.key),
         "Running": common.format_duration(now - effect.started_at),
         "Process": effect.worker or "has just stopped",
+        "Key": common.format_key(effect.key),
     }
 
 
@@ -104,7 +105,8 @@ def _print_uncertain(report: Report, count: int) -> None:
     for group in report.entries(_read_uncertain_groups(report)):
         size = common.format_count(len(group), "effect")
         print_facts({"Group": f"{group[0].group} ({size})", "Error": shorten(group[0].cause)})
-        print_values("Effects", [_describe_uncertain(effect) for effect in group[: report.limit]])
+        print_values("Effects", [_describe_uncertain(report, effect) for effect in group[: report.limit]])
+        print_values("Keys", [effect.call for effect in group[: report.limit]])  # The commands only name the group.
         report.print_omitted(len(group))
         report.advise_on(group)
         resolutions.print_for_group(report, group)
@@ -120,26 +122,23 @@ def _read_uncertain_groups(report: Report) -> list[list[EffectDetail]]:
     return list(groups.values())
 
 
-def _describe_uncertain(effect: EffectDetail) -> str:
-    """Return an effect's key, with whatever the key and the section's title don't already say."""
+def _describe_uncertain(report: Report, effect: EffectDetail) -> str:
+    """Return an effect's label, with whatever the section's title doesn't already say."""
     notes = []
-    key = effect.record.key
-    key_parts = key if isinstance(key, tuple) else (key,)
-    if effect.op_id and effect.op_id not in key_parts:
-        notes.append(f"event {effect.op_id!r}")
     if state_of(effect) != "uncertain":
         notes.append(state_of(effect))
     if not effect.may_have_happened:
         notes.append("did not happen; no caller is left to repeat it")
     elif effect.was_resent:
         notes.append("sent again since it was resolved")
-    return f"{effect.call} ({'; '.join(notes)})" if notes else effect.call
+    label = report.describe_effect(effect.record.key)
+    return f"{label} ({'; '.join(notes)})" if notes else label
 
 
 def _print_hung(report: Report, status: Status) -> None:
     print_section(f"Hung effects ({len(status.hung_effects):,})")
     for effect in report.entries(status.hung_effects):
-        print_facts(running_facts(effect, status.at))
+        print_facts(running_facts(report, effect, status.at))
         report.advise(
             "Restart the process, so that the effect can't send anything more, and give its requests a timeout. "
             "Then check with the provider whether the effect happened."
@@ -166,7 +165,7 @@ def _print_late_success(report: Report, late: Duplicate) -> None:
     record = late.effect.record
     is_handled = state_of(late.effect) == "handled"
     facts = {
-        "Effect": late.effect.call,
+        "Effect": report.describe_effect(record.key),
         "Outcome": f"succeeded after it was {'compensated' if is_handled else 'recorded as failed'}",
         "Result": common.format_json(late.result),
     }

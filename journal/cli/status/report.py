@@ -8,12 +8,14 @@ from typing import Final
 
 from journal import Key
 from journal._codec.text import format_second
+from journal._operator.reports import labels
 from journal._operator.reports.effect_states import ADVICE, state_of
 from journal._support.generics import T
 from journal.admin import Admin, EffectDetail
 from journal.cli import common
 from journal.cli.sections import print_paragraph, print_text
 from journal.cli.tables import Prose
+from journal.errors import StoredKey
 
 _LISTED_MAX: Final = 10
 """The most items in each list, so that the output stays short."""
@@ -43,6 +45,17 @@ class Report:
         """Return a command line that acts on an effect or a consumer of this journal."""
         return f"journal {name} {self.path} {shlex.quote(common.format_key(target))} {options}".rstrip()
 
+    def describe_effect(self, key: StoredKey) -> str:
+        """Return what people call an effect. Its key belongs in the commands that follow."""
+        return labels.effect_label(self.store, key)
+
+    def describe_event(self, op_id: str | None, stream: str | None, position: int | None) -> str | None:
+        """Return the value of the fact "Event", or `None` if there is no event."""
+        if not position:
+            return None
+        name = labels.event_label(self.store, position) or repr(op_id)
+        return f"{name} in stream {stream!r} (position {position})"
+
     def advise(self, advice: str) -> None:
         """Print a paragraph of advice, unless an earlier section has it."""
         if advice not in self._given_advice:
@@ -69,11 +82,6 @@ class Report:
         """Say how many of a list's items were left out, if any."""
         if count > limit and not self.is_full:
             print_text(f"... and {count - limit:,} more; pass --full to see all")
-
-
-def describe_event(op_id: str | None, stream: str | None, position: int | None) -> str | None:
-    """Return the value of the fact "Event", or `None` if there is no event."""
-    return f"{op_id!r} in stream {stream!r} (position {position})" if position else None
 
 
 def shorten(error: str | None) -> Prose:

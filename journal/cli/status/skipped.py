@@ -11,7 +11,7 @@ from journal.admin import CursorStatus
 from journal.cli.consumers import dismiss_command, retry_command
 from journal.cli.effects import read_listed
 from journal.cli.sections import print_facts, print_paragraph, print_section
-from journal.cli.status.report import Report, describe_event, format_moment, shorten
+from journal.cli.status.report import Report, format_moment, shorten
 from journal.cli.status.resolutions import CHECKED
 from journal.values import EffectRecord
 from journal.values.admin import CursorAction
@@ -24,7 +24,7 @@ def print_events(report: Report, cursor: CursorStatus) -> None:
     print_section(f"Skipped events in {cursor.name!r} ({len(cursor.skipped):,})")
     for event in report.entries(sorted(cursor.skipped, key=needs_operator, reverse=True)):
         facts = {
-            "Event": describe_event(event.op_id, event.stream, event.position),
+            "Event": report.describe_event(event.op_id, event.stream, event.position),
             "State": f"{_STATES.get(event.action, 'skipped')} at {format_moment(event.at)}",
             "Reason": shorten(f"{event.reason} (requested by {event.actor})"),
             "Blocked": f"by the failed retry at position {event.waits_for}" if event.waits_for else None,

@@ -326,7 +326,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, invoices: Invoices) -> Non
 
         expect(page.locator("#navigation .count").first).to_have_text("1 to review")
         page.get_by_role("link", name="Resolve", exact=True).click()
-        page.get_by_role("link", name='["charge","lost"]').click()
+        page.get_by_title('["charge","lost"]').click()
         record_outcome(page, "It did not happen: resend")
     invoices.recover()
     assert invoices.charges == [*refused, "lost"]
@@ -385,7 +385,7 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         page.get_by_role("button", name="Resolve selected").click()
 
         expect(page.get_by_role("status")).to_contain_text("Resolved 23 effects.")
-        expect(page.locator("td.call")).to_have_text(['["mail",7]'])
+        expect(page.locator("td.call")).to_contain_text(["mail 7"])
 
 
 def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page, tmp_path: Path) -> None:

@@ -391,7 +391,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
             wait_until(lambda: tenants.status().reason == "uncertain", is_expensive=True)
             tenants.check_flowing()
             del tenants.errors["ann"]
-            page.locator(".waiting-events").get_by_role("link", name='"post"').click()
+            page.locator(".waiting-events").get_by_role("link", name="post").click()
             page.locator("input[value=not-performed]").check()
             page.get_by_label("Reason").fill("not in the provider's log")
             page.locator("#actions button").click()

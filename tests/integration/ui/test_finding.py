@@ -36,7 +36,7 @@ def test_declined_payment_is_on_the_overview_of_thirty_consumers(
         refusals = page.locator(".card", has_text="Permanent failures")
         expect(refusals).to_be_in_viewport()
         expect(refusals).to_contain_text("AccountClosedError: ann")
-        refusals.get_by_role("link", name='"pay"').click()
+        refusals.get_by_role("link", name="pay for").click()
         expect(page.locator("#heading .badge")).to_have_text("failed-permanently")
 
         page.locator("#navigation").get_by_role("link", name="Effects").click()

@@ -149,9 +149,10 @@ def test_event_shows_only_its_own_effects(j: Journal) -> None:
     with mounted(j) as client:
         pattern = r"<bdi>[^<]*mail-(\w+)"
         assert find_on_pages(client, "stream?name=orders&id=1", pattern) == [["first", "custom"]]
-        assert find_on_pages(client, "stream?name=orders&id=10", pattern) == [["second"] * 10]
-        ((link,),) = find_on_pages(client, "stream?name=orders", r'(search\?[^"]+)">More effects')
-        assert find_on_pages(client, link, pattern) == [["second"] * 11]
+        assert find_on_pages(client, "stream?name=orders&id=10", pattern) == [["second"] * 11]
+        assert find_on_pages(client, "stream?name=orders", pattern) == [["second"] * 10 + ["first", "custom"]]
+        ((link,),) = find_on_pages(client, "stream?name=orders", r'(stream\?[^"]+)">More effects')
+        assert find_on_pages(client, html.unescape(link), pattern) == [["second"] * 11]
 
 
 @pytest.mark.parametrize("removal", ["erase", "compact", "reset"])
@@ -224,6 +225,8 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
                 j.run_effect(event.effect_key("mail"), lambda: None)
                 j.append(f"user-{number}", number, op_id="1")
                 j.reset(f"user-{number}")
+            # More records follow than a stream's page searches for effects with business keys.
+            j.append_all("views", [(f"{numbers[0]}-{view}", view) for view in range(11_000)])
             j.save_cursor("receipts", 0)
             reads.clear()
             for path in ("", "consumers", "streams?prefix=user", "stream?name=orders", "stream?name=orders&id=7"):
