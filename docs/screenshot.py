@@ -34,12 +34,17 @@ OUTPUT = pathlib.Path(__file__).parent / "reference"
 
 
 @dataclass
-class Order:
+class Placed:
     """An order of the sample shop."""
 
     number: int
     email: str
     cents: int
+
+
+@dataclass
+class Cancelled:
+    """A second type of event. A journal with only one type doesn't store its name."""
 
 
 class CardDeclinedError(Exception):
@@ -50,26 +55,26 @@ def fill(j: journal.Journal, clock: ManualClock) -> None:
     """Simulate an hour of orders, with a declined card and two receipts that may have been lost."""
     rng = random.Random(5)  # noqa: S311 - reproducible sample data
 
-    def charge(order: Order) -> str:
+    def charge(order: Placed) -> str:
         if order.number == 1176:
             raise CardDeclinedError("insufficient funds")
         return f"ch_{rng.randrange(16**8):08x}"
 
-    def send_receipt(order: Order) -> None:
+    def send_receipt(order: Placed) -> None:
         if order.number in (1142, 1163):
             raise TimeoutError("the mail server did not answer")
 
-    def fulfil(event: journal.Committed[Order]) -> Iterator[journal.Intent]:
+    def fulfil(event: journal.Committed[Placed]) -> Iterator[journal.Intent]:
         order = event.data
         yield journal.Intent(
-            ("charge", order.number), partial(charge, order), idempotent=False, permanent=CardDeclinedError
+            event.effect_key("charge"), partial(charge, order), idempotent=False, permanent=CardDeclinedError
         )
-        yield journal.Intent(("receipt", order.number), partial(send_receipt, order), idempotent=False)
+        yield journal.Intent(event.effect_key("receipt"), partial(send_receipt, order), idempotent=False)
 
     for number in range(1000, 1200):
         clock.advance(rng.expovariate(1 / 18))
         email = f"{rng.choice(('ana', 'ben', 'chiara', 'dev', 'emeka'))}@example.org"
-        j.append(f"order-{number}", Order(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
+        j.append(f"order-{number}", Placed(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
         j.recover("fulfil", intents=fulfil, on_uncertain="continue")
 
 
@@ -78,7 +83,7 @@ def stuck_consumer(j: journal.Journal) -> Iterator[None]:
     """Run a consumer until it fails on one of the last orders."""
     failed = threading.Event()
 
-    def invoices(event: journal.Committed[Order]) -> list[journal.Intent]:
+    def invoices(event: journal.Committed[Placed]) -> list[journal.Intent]:
         if event.data.number == 1187:
             failed.set()
             raise LookupError("no tax rate for the region 'XI'")
@@ -142,11 +147,11 @@ def save_effect_form(browser: Browser) -> None:
         return [journal.Intent(event.effect_key("receipt"), send, idempotent=False)]
 
     with (
-        journal.open(":memory:", grace=0) as j,
+        journal.open(":memory:", events=Placed | Cancelled, grace=0) as j,
         serve(create_app(j, authorize=lambda _request: "ana", allow_writes=True)) as url,
         browser.new_page(viewport={"width": 1280, "height": 1036}) as page,
     ):
-        j.append("order-7", {"cents": 1200}, op_id="request-1")
+        j.append("order-7", Placed(7, "ben@example.org", 1200), op_id="placed")
         for _ in range(2):  # The second call makes the effect uncertain.
             j.recover("receipts", intents=receipts)
         page.goto(url)
@@ -164,7 +169,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
         chromium() as browser,
-        journal.open(":memory:", events=Order, clock=clock) as j,
+        journal.open(":memory:", events=Placed | Cancelled, clock=clock) as j,
     ):
         fill(j, clock)
         with (
