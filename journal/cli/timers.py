@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from journal._codec.text import format_second
+from journal._codec.text import format_second, one_line
 from journal._operator.reports import timers as timer_reports
 from journal._support.times import to_nanoseconds
 from journal.admin import TimerStatus
@@ -100,12 +100,12 @@ def print_stream(stream: str, timers: list[Timer], path: str) -> None:
 def timer_facts(timer: Timer) -> Facts:
     """Describe a timer, without its event."""
     if timer.state == "unreadable":
-        return {"Error": Prose(timer.error or "")}
+        return {"Error": Prose(one_line(timer.error or ""))}
     return {
         "Timer": repr(timer.name),
         "Due": f"{format_second(to_nanoseconds(timer.at))} UTC",
         "Cron": f"{timer.cron} ({timer.timezone})" if timer.cron else None,
-        "Error": Prose(timer.error or ""),
+        "Error": Prose(one_line(timer.error or "")),
     }
 
 

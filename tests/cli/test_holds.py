@@ -121,6 +121,16 @@ def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
     assert run("status", "copy").exit_code == 0
 
 
+def test_status_names_the_streams_that_only_wait_for_their_release(live: Journal) -> None:
+    live.backup("copy")
+    live.append("ann", 1, op_id="1")
+    live.append("bob", 1, op_id="1")
+    with confirmed() as j:
+        j.append("ann", 1, op_id="1")
+
+    assert "only wait for their release:\n  Streams:  ann\n\n" in run("status", "copy").stdout
+
+
 def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     live.backup("copy")
     for number in range(12):

@@ -9,8 +9,8 @@ as it is queued. After an interruption, repeat the call to finish the work.
 from __future__ import annotations
 
 import sys
-from collections import defaultdict
-from collections.abc import Callable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import chain, takewhile
 from typing import Final
@@ -31,6 +31,7 @@ from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, Stor
 from journal._log import cursors, reading
 from journal._operator.actions import resolution
 from journal._operator.actions.consumers import moved_row, read_failure, read_success, require_cursor
+from journal._operator.reports.labels import stored_name
 from journal.errors import NotPerformed
 from journal.values.admin import StreamChange
 
@@ -64,7 +65,8 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             for start in reversed(range(0, len(chosen), ROWS_PER_COMMIT)):
                 batch = {position: events[position] for position in chosen[start : start + ROWS_PER_COMMIT]}
                 changed += yield from self._commit(partial(self._choose_dismissals, batch, blocked_at))
-        return StreamChange(changed, len(doubts), len(events) - changed, self.through)
+        types = yield from self._preview_types(events)
+        return StreamChange(changed, len(doubts), len(events) - changed, self.through, types=types)
 
     def resend(self) -> Steps[StreamChange]:
         """Queue the stream's dismissed events."""
@@ -91,7 +93,20 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
                 # of the two actions, and with an earlier time the retry would appear to have been overridden by the
                 # skip.
                 yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
-        return StreamChange(len(chosen), len(doubts & events), len(events) - len(chosen), self.through, handled_later)
+        types = yield from self._preview_types(events)
+        left = len(events) - len(chosen)
+        return StreamChange(len(chosen), len(doubts & events), left, self.through, handled_later, types)
+
+    def _preview_types(self, positions: Iterable[int]) -> Steps[dict[str, int]]:
+        """Return `StreamChange.types` for some events."""
+
+        def count(reader: _store.Reader) -> dict[str, int]:
+            events = resolutions.readable_events(reader, self.stream, sorted(positions))
+            return dict(Counter(stored_name(event.payload) or "" for _, event in events))
+
+        if not self.dry_run:
+            return {}
+        return (yield from Read(count, is_long=True))
 
     def _read_row(self, reader: _store.Reader) -> CursorRow:
         row = require_cursor(reader, self.name)

@@ -10,8 +10,6 @@ from typing import Final, NamedTuple
 from journal import _store
 from journal._core.holds import hold_key
 from journal._format.tables import LOST_WORK
-from journal._log.outbox import AWAITS_RELEASE
-from journal._log.outbox_entries import entry_of
 from journal._log.streams import read_epochs
 from journal._restore import lost_work
 from journal._restore.lost_work import Holder
@@ -87,6 +85,15 @@ def list_lacking(store: _store.Store, limit: int | None) -> LackingList:
     return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
 
 
+def complete_streams(store: _store.Store, lacking: LackingList) -> list[str]:
+    """Return the held streams that lack nothing, or none if the list of what is lacking is cut."""
+    if lacking.is_cut:
+        return []
+    held = {loss.name for loss in lost_work.read_all(store) if loss.subject == "stream"}
+    incomplete = {loss["name"] for loss in lacking.losses if loss["subject"] == "stream"}
+    return sorted(name for name in held if name not in incomplete)
+
+
 def advice_for(loss: Loss) -> str:
     """Return what to do about a loss."""
     return _ADVICE.get(str(loss["state"])) or _ADVICE[str(loss["kind"])]
@@ -127,8 +134,3 @@ def describe_blocking(holders: list[Holder], *, blocks_all_streams: bool) -> str
     if blocks_all_streams:
         advice += " The consumer has stopped here, so its later events wait too, even those of other streams."
     return advice
-
-
-def count_waiting_entries(reader: _store.Reader) -> int:
-    """Return the number of outbox entries that wait for a release. They are stored among the refused ones."""
-    return sum(entry_of(row).reason == AWAITS_RELEASE for row in _store.scan_all(reader, _store.REFUSED))

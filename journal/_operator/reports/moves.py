@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
-from journal._codec.text import format_count, format_second
+from journal._codec.text import format_count, format_key, format_second
 from journal.values.admin import CursorMove, StreamChange
+
+_TYPES_MAX: Final = 30
+"""More than a stream normally has. The field `type` of a plain dict can hold anything, though."""
+_TYPE_CHARS_MAX: Final = 100
 
 
 def parse_position(text: str) -> int:
@@ -22,6 +26,23 @@ def parse_target(text: str) -> int | Literal["end"]:
 
 def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order: bool = False) -> str:
     """Describe what dismissing or resending a stream would do."""
+    outcome = _describe_outcome(change, is_resend=is_resend, out_of_order=out_of_order)
+    if not any(change.types):  # No event has a type.
+        return outcome
+    return f"{outcome} Event types: {_list_types(change.types)}."
+
+
+def _list_types(types: dict[str, int]) -> str:
+    listed = []
+    for name, count in list(types.items())[:_TYPES_MAX]:
+        label = format_key(name[:_TYPE_CHARS_MAX]) or "no type"
+        listed.append(f"{label} ({count:,})")
+    if len(types) > _TYPES_MAX:
+        listed.append(f"and {len(types) - _TYPES_MAX:,} more")
+    return ", ".join(listed)
+
+
+def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bool) -> str:
     overtaken = (
         f"The consumer has already handled {format_count(change.handled_later, 'later event')} of the stream, "
         "fully or in part. A resend would run out of order, and could undo a cancellation, for example."

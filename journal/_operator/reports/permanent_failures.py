@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice, takewhile
 from operator import attrgetter
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -31,10 +31,17 @@ UNWANTED_ADVICE: Final = (
     "deploy that, and resend the effects. The condition is asked again, so don't remove it, or the cancelled ones "
     "will run too. Effects that went to an on_permanent_failure are listed as handled, and can't be resent."
 )
+IN_DOUBT_ADVICE: Final = (
+    "An earlier attempt may have succeeded before the effect failed for good. For example, a customer may have paid "
+    "although the retry was declined. This doesn't block other events, but check with the provider what happened."
+)
 _RUN_MIN: Final = 10
 """If one card in five is declined, so many failures in a row have a chance of 1 in 10 million."""
 _RECENT_RECORDS: Final = (1_024, 128, 32)
 """How much of the log's end each status searches. The first count whose records fit in `PAGE_BYTES_MAX` applies."""
+
+_Run = list[StoredEffectEvent]
+"""The failures of one kind of effect, oldest first."""
 
 
 class ConsumedEvent(msgspec.Struct, frozen=True):
@@ -53,41 +60,77 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
     later_events: int = 0
 
 
-def by_consumer(
-    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None
-) -> dict[str, list[EffectEvent]]:
-    """Return each consumer's permanent failures, newest first. They can be many, so `Admin.status` leaves them out."""
-    found = defaultdict(list)
-    states = (state for state, _ in _read(reader, indexes, failed_max))
-    for state in sorted(states, key=attrgetter("position"), reverse=True):
-        found[state.record.consumer].append(ledger.event_of(state))
-    return dict(found)
+class Failures(NamedTuple):
+    """The permanent failures that an operator can act on, newest first.
+
+    Attributes:
+        of_consumers: Those of consumers, except the ones whose event was dismissed or deleted.
+        in_doubt: Those among them, or among the failures of direct calls, that may have happened after all.
+    """
+
+    of_consumers: list[ledger.State]
+    in_doubt: list[ledger.State]
+
+    def by_consumer(self) -> dict[str, list[EffectEvent]]:
+        """Return each consumer's failures."""
+        found = defaultdict(list)
+        for state in self.of_consumers:
+            found[state.record.consumer].append(ledger.event_of(state))
+        return dict(found)
+
+    def keys_in_doubt(self) -> list[Key]:
+        """Return the keys of the failures in doubt."""
+        return [decode_key(state.record.key) for state in self.in_doubt]
 
 
-def count_by_consumer(reader: _store.Reader, indexes: cursor_actions.Indexes) -> Counter[str]:
-    """Count each consumer's permanent failures, except those whose event was dismissed or deleted."""
-    return Counter(state.record.consumer for state, _ in _read(reader, indexes, None))
+class Runs(NamedTuple):
+    """The kinds of effect that have ended in the same way ten times in a row, sorted by name.
+
+    Attributes:
+        failing: The latest error of each kind that keeps failing permanently.
+        unwanted: The kinds that keep being unwanted.
+    """
+
+    failing: dict[str, str]
+    unwanted: list[str]
+
+
+def find_failures(reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
+    """Search the first `failed_max` failed effects. They can be many, so `Admin.status` leaves them out."""
+    unhandled = [state for state in _scan(reader, failed_max) if ledger.is_unhandled(state.record)]
+    unhandled.sort(key=attrgetter("position"), reverse=True)
+    listed = {state.position for state, _ in _with_open_events(reader, indexes, unhandled)}
+    kept = [state for state in unhandled if state.position in listed or not state.record.consumer]
+    return Failures(
+        of_consumers=[state for state in kept if state.record.consumer],
+        in_doubt=[state for state in kept if state.record.may_have_happened],
+    )
 
 
 def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes, *, with_unwanted: bool) -> list[ledger.State]:
     """Return the failures that one resolution may cover: they haven't happened, and their events weren't set aside."""
-    found = _read(reader, indexes, None, with_unwanted=with_unwanted)
+    states = (
+        state
+        for state in _scan(reader, None)
+        if ledger.is_unhandled(state.record) or (with_unwanted and is_unwanted(state.record))
+    )
+    found = _with_open_events(reader, indexes, states)
     undecided = (state for state, last in found if last is None or last.action == "failed")
     return [state for state in undecided if not state.record.may_have_happened]
 
 
-def _read(
-    reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None, *, with_unwanted: bool = False
-) -> Iterator[tuple[ledger.State, ActionRow | None]]:
-    """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped.
+def _scan(reader: _store.Reader, failed_max: int | None) -> Iterator[ledger.State]:
+    """Yield the first `failed_max` failed effects, without the corrupt ones."""
+    return (state for state in islice(ledger.scan_phases(reader, FAILED), failed_max) if state.problem is None)
 
-    Search only the first `failed_max` failed effects.
-    """
+
+def _with_open_events(
+    reader: _store.Reader, indexes: cursor_actions.Indexes, candidates: Iterable[ledger.State]
+) -> Iterator[tuple[ledger.State, ActionRow | None]]:
+    """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped."""
     failures = defaultdict(list)
-    for state in islice(ledger.scan_phases(reader, FAILED), failed_max):
-        if state.problem is not None or not state.record.consumer:
-            continue
-        if ledger.is_unhandled(state.record) or (with_unwanted and is_unwanted(state.record)):
+    for state in candidates:
+        if state.record.consumer:
             failures[state.record.consumer].append(state)
     for name, states in failures.items():
         with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
@@ -148,19 +191,20 @@ def event_position(reader: _store.Reader, key: Key) -> int:
     return state.record.event_position if state is not None and state.record.consumer else 0
 
 
-def runs_of_failures(reader: _store.Reader, cursors: list[CursorStatus]) -> tuple[list[str], list[str]]:
-    """Return `Status.refused_in_a_row` and `Status.unwanted_in_a_row`.
+def runs_of_failures(reader: _store.Reader, cursors: list[CursorStatus]) -> Runs:
+    """Return the kinds of effect for `Status.refused_in_a_row` and `Status.unwanted_in_a_row`.
 
     All consumers count together, so one tenant's dead endpoint is left out.
     """
     rows = _read_recent(reader)
-    failed = _failure_times(rows, lambda failure: failure.gave_up != UNWANTED)
-    unwanted = _failure_times(rows, lambda failure: failure.gave_up == UNWANTED)
-    return _long_runs(failed, cursors), _long_runs(unwanted, cursors)
+    failed = _current_runs(rows, lambda failure: failure.gave_up != UNWANTED)
+    unwanted = _current_runs(rows, lambda failure: failure.gave_up == UNWANTED)
+    latest_errors = {name: failed[name][-1].error or "" for name in _long_runs(failed, cursors)}
+    return Runs(latest_errors, _long_runs(unwanted, cursors))
 
 
-def _long_runs(runs: dict[str, list[int]], cursors: list[CursorStatus]) -> list[str]:
-    starts = {name: times[-_RUN_MIN] for name, times in runs.items() if len(times) >= _RUN_MIN}
+def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus]) -> list[str]:
+    starts = {name: run[-_RUN_MIN].at for name, run in runs.items() if len(run) >= _RUN_MIN}
     names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=start)]
     # "orders" adds nothing to "orders charge".
     return sorted(name for name in names if not any(other.startswith(f"{name} ") for other in names))
@@ -181,9 +225,9 @@ def _read_recent(reader: _store.Reader) -> list[_store.Row]:
     return []
 
 
-def _failure_times(rows: list[_store.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, list[int]]:
-    """Return the times of some permanent failures under each name since its last success or resolution."""
-    runs: dict[str, list[int]] = defaultdict(list)
+def _current_runs(rows: list[_store.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, _Run]:
+    """Return some of the permanent failures under each name since its last success or resolution."""
+    runs: dict[str, _Run] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()
     for entry in (row.record for row in rows):
         if isinstance(entry, PrunedRecord):  # It may have been a success.
@@ -193,7 +237,7 @@ def _failure_times(rows: list[_store.Row], counts: Callable[[StoredEffectEvent],
                 # A dead tenant's old events expire together, although other tenants' later events have succeeded.
                 is_overtaken = entry.consumer and entry.event_position < last_successful_event[name]
                 if ledger.is_permanent(entry) and counts(entry) and not is_overtaken:
-                    runs[name].append(entry.at)
+                    runs[name].append(entry)
                 elif entry.phase is ACCEPTED:
                     runs[name].clear()
                     last_successful_event[name] = max(last_successful_event[name], entry.event_position)

@@ -96,7 +96,10 @@ class WaitingRows:
         """Add the numbers to a status. The saved ones may be out of date, so they only replace a count that is cut."""
         saved = self.saved
         blocked = _count(len(self.first_failures), saved.failed)
-        waiting = _count(len(self.first_deferred), saved.deferred)
+        # The two kinds of row are read one after the other, and the consumer can save in between. Every failed event
+        # waits too, so count it even if its other row is gone.
+        waiting = _count(len(self.first_failures.keys() | self.first_deferred), saved.deferred)
+        waiting = max(waiting, blocked)  # One number may be counted and the other saved.
         is_current = waiting > 0 and blocked >= saved.failed
         return replace(
             status,

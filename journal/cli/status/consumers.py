@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from journal._codec.text import one_line
 from journal._log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, RECOVER_KIND
 from journal._operator.reports import labels
 from journal._operator.reports.cursor_advice import BREAKER_NOTICE, paragraphs_of
@@ -64,7 +65,7 @@ def _facts(report: Report, cursor: CursorStatus, pause: Pause | None) -> Facts:
         "Blocked": describe_blocked(cursor) if cursor.blocked_groups else None,
         "Unread": f"events up to {common.format_seconds(cursor.unread_seconds)} old" if has_backlog else None,
         "Event": report.describe_event(cursor.op_id, cursor.stream, cursor.position),
-        "Error": Prose(cursor.error or ""),
+        "Error": Prose(one_line(cursor.error or "")),
         "Outcome": _describe_outcome(cursor),
         "Delayed": f"until {format_moment(cursor.retry_at)}" if cursor.retry_at else None,
         "Process": _describe_process(cursor),

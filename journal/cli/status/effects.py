@@ -7,12 +7,14 @@ import shlex
 from collections import defaultdict
 from typing import Final
 
+from journal._effects import ledger
 from journal._effects.after_restore import logged_effects
 from journal._operator.reports.details import unwanted_groups
 from journal._operator.reports.effect_states import state_of
-from journal._operator.reports.permanent_failures import UNWANTED_ADVICE
+from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, UNWANTED_ADVICE
 from journal.admin import Duplicate, EffectDetail, Status
 from journal.cli import common
+from journal.cli.consumers import dismiss_command
 from journal.cli.effects import duplicate_row, read_listed
 from journal.cli.sections import Facts, print_facts, print_paragraph, print_section, print_text, print_values
 from journal.cli.status import resolutions
@@ -35,7 +37,7 @@ def print_problems(report: Report, status: Status) -> None:
     if status.duplicates:
         _print_duplicates(report)
     if status.refused_in_a_row:
-        _print_repeated_failures(report, status.refused_in_a_row)
+        _print_repeated_failures(report, status.latest_errors)
     if status.unwanted_in_a_row:
         _print_repeatedly_unwanted(report, status.unwanted_in_a_row)
 
@@ -62,6 +64,36 @@ def print_permanent_failures(report: Report, consumer: str, failures: list[Effec
     print_paragraph("To see an effect's history, and how to resend it:", *commands)
 
 
+def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> None:
+    """Print the permanent failures that may have happened, each with the commands that end its warning."""
+    print_section(f"Failed effects that may have happened ({len(failures):,})")
+    print_text(IN_DOUBT_ADVICE)
+    print()
+    for state in report.entries(failures, _PERMANENT_FAILURES_MAX):
+        failure = ledger.event_of(state)
+        facts = {
+            "Effect": report.describe_effect(failure.key),
+            "Failed": format_moment(failure.at),
+            "Error": shorten(failure.error),
+        }
+        print_facts(facts)
+        resolve = report.command("resolve", failure.key, f"--at {failure.position}")
+        print_paragraph(
+            "If it happened (replace null with the result's JSON if your code uses it):",
+            f"{resolve} --accepted null {resolutions.CHECKED}",
+        )
+        if consumer := state.record.consumer:
+            print_paragraph(
+                "If it didn't happen, or you have undone it, dismiss its event:",
+                dismiss_command(report.path, consumer, state.record.event_position),
+            )
+        else:
+            print_paragraph(
+                "If it didn't happen, record that. The next call with its key will then run it again:",
+                f"{resolve} --not-performed {resolutions.CHECKED}",
+            )
+
+
 def running_facts(report: Report, effect: RunningCall, now: int) -> Facts:
     """Describe an effect that a process is running."""
     return {
@@ -72,12 +104,12 @@ def running_facts(report: Report, effect: RunningCall, now: int) -> Facts:
     }
 
 
-def _print_repeated_failures(report: Report, names: list[str]) -> None:
+def _print_repeated_failures(report: Report, latest_errors: dict[str, str]) -> None:
     print_section("Repeated permanent failures")
-    print_values("Effects", [f"{name!r} (ten in a row)" for name in names[: report.limit]])
-    report.print_omitted(len(names))
+    for name in report.entries(list(latest_errors)):
+        print_facts({"Effect": f"{name!r} (ten in a row)", "Error": shorten(latest_errors[name])})
     print_paragraph(
-        "Check for a common cause, such as an expired API key. "
+        "That is the latest error. Check whether the failures have a common cause, such as an expired API key. "
         "This alarm ends when the effect succeeds, for example for a test order. "
         "If a failure wasn't handled by on_permanent_failure, resolving or dismissing it ends the alarm too."
     )

@@ -9,13 +9,14 @@ from typing import Final
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
 from journal._log.cursors import read_row
+from journal._log.outbox import count_awaiting_release
 from journal._operator.reports import holds
 from journal._operator.reports.holds import Loss
 from journal._restore.lost_work import Holder
 from journal.admin import Status
 from journal.cli import common
 from journal.cli.holds import print_losses
-from journal.cli.sections import print_paragraph, print_section, print_text
+from journal.cli.sections import print_paragraph, print_section, print_text, print_values
 from journal.cli.status.report import Report
 
 _REPEATED: Final = "--reason 'lost in the restore'"
@@ -24,7 +25,8 @@ _REPEATED: Final = "--reason 'lost in the restore'"
 def print_held(report: Report, status: Status) -> None:
     """Print what the held streams and consumers lack, how to bring it back, and how to release them."""
     print_section(f"Held after the restore ({status.held_streams:,})")
-    losses, is_cut = holds.list_lacking(report.store, report.limit)
+    lacking = holds.list_lacking(report.store, report.limit)
+    losses, is_cut = lacking
     if losses:
         print_losses(losses)
     if is_cut and losses:
@@ -33,9 +35,13 @@ def print_held(report: Report, status: Status) -> None:
         print_text(f"The oldest {holds.CHECKED_MAX:,} lost requests are back; pass --full to check the others.")
     elif not losses:
         print_text("All lost requests are back.")
+    if complete := holds.complete_streams(report.store, lacking):
+        print_paragraph("These streams have all their lost requests back, and only wait for their release:")
+        print_values("Streams", map(common.format_key, complete[: report.limit]))
+        report.print_omitted(len(complete))
 
     _print_advice(report, losses)
-    if waiting := holds.count_waiting_entries(report.store):
+    if waiting := count_awaiting_release(report.store):
         print_paragraph(f"Enqueued events that will be appended when their streams are released: {waiting:,}.")
     _print_releases(report, losses)
 

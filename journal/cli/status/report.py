@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from journal import Key
-from journal._codec.text import format_second
+from journal._codec.text import format_second, one_line
 from journal._operator.reports import labels
 from journal._operator.reports.effect_states import ADVICE, state_of
 from journal._support.generics import T
@@ -86,9 +86,10 @@ class Report:
 
 def shorten(error: str | None) -> Prose:
     """Return the start of an error, for a list."""
-    if error and len(error) > _ERROR_CHARS_MAX:
+    error = one_line(error or "")
+    if len(error) > _ERROR_CHARS_MAX:
         return Prose(f"{error[:_ERROR_CHARS_MAX]}…")
-    return Prose(error or "")
+    return Prose(error)
 
 
 def format_moment(nanoseconds: int) -> str:

@@ -181,7 +181,7 @@ def test_give_up_in_doubt_needs_an_operator(service: Service, on_uncertain: str)
 def test_unwanted_effect_that_may_have_happened_stays_listed(service: Service) -> None:
     service.give_up_in_doubt(on_uncertain="continue")
 
-    assert service.status().startswith("No action required: 1 permanent failure.")
+    assert service.status().startswith("No action required: 1 permanent failure, 1 failed effect may have happened.")
     assert "failed-permanently-in-doubt: " in service.show(CHARGE)
 
 
@@ -415,5 +415,5 @@ def test_lost_event_of_an_execute_comes_back_without_being_resubmitted(service: 
 
     service.recover()
 
-    assert "stock" not in service.status(status=1)
+    assert "only wait for their release:\n  Streams:  stock\n" in service.status(status=1)
     assert [event.data for event in shop.j.read("stock")] == ["reserved"]

@@ -317,7 +317,7 @@ def test_narrow_window_splits_no_id_or_command(terminal: Terminal, stuck: Path) 
 
 def test_error_is_escaped_and_shown_in_full(terminal: Terminal, stuck: Path) -> None:
     for output in (terminal.run("status", stuck), terminal.run("resolve", stuck, "--dry-run")):
-        assert r"[bold]503\u001b[2J\nforged" in output
+        assert r"[bold]503\u001b[2J forged" in output
         assert "last-word" in output
 
 
@@ -326,7 +326,7 @@ def test_reason_is_escaped_and_shortened_only_in_a_list_on_a_terminal(terminal: 
 
     listed = terminal.run("effects", stuck)
 
-    assert r"[bold]503\u001b[2J\nforged" in listed
+    assert r"[bold]503\u001b[2J forged" in listed
     assert "…" in listed
     assert "last-word" not in listed
     assert "last-word" in cli.run("effects", stuck).stdout

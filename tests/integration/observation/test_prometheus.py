@@ -78,6 +78,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "timer_streams_held": 0,
         "oldest_call_age_seconds": 0,
         "effects_hung": 0,
+        "effects_failed_in_doubt": 0,
     }
 
 

@@ -117,6 +117,7 @@ def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(post
         with postgres.connect(postgres_url) as connection:
             j.enqueue(connection, "ann", 2, op_id="new")
         assert j.drain() == 0
+        assert j.stats().outbox_refused == 0
 
     status = run("status", postgres_url).stdout
 
