@@ -164,6 +164,7 @@ def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> No
     attempt_payout(live)
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
+        j.delete_cursor("payouts")  # Otherwise the effect waits for its consumer, and isn't part of any group.
         (effect,) = Admin(j).attention()
         assert Admin(j).resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
     denial = ("--not-performed", "--reason", "checked")

@@ -1,6 +1,7 @@
 """The states in which an operator most often looks at a journal. Each is built in an empty folder."""
 
 import contextlib
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -43,7 +44,7 @@ def uncertain_effect(folder: Path) -> Iterator[journal.Journal]:
 
 @contextlib.contextmanager
 def outage(folder: Path) -> Iterator[journal.Journal]:
-    """Let every request time out, until the consumer has reached its in-doubt limit."""
+    """Let every request time out, until the consumer is stuck at its in-doubt limit, with events ten minutes old."""
 
     def time_out() -> None:
         raise TimeoutError("no answer")
@@ -51,9 +52,10 @@ def outage(folder: Path) -> Iterator[journal.Journal]:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("post"), time_out, reconcile=time_out)]
 
+    with journal.open(folder / JOURNAL, clock=lambda: time.time_ns() - 600 * 10**9) as j:
+        Tenants(j).append("ann-1", "bob-1", "cat-1", "dan-1", "eve-1", "fay-1")
     with journal.open(folder / JOURNAL, grace=3_600) as j:
         tenants = Tenants(j)
-        tenants.append("ann-1", "bob-1", "cat-1", "dan-1", "eve-1", "fay-1")
         retry = journal.Retry(attempts=1_000_000, initial=0.05, maximum=60)
         with tenants.running(intents=intents, concurrency=2, retry=retry):
             wait_until(lambda: tenants.status().blocked_groups == 4)

@@ -22,6 +22,7 @@ NEEDS_HANDLER: Final = "needs-handler"
 """The stored reason of a stop at a refused `Execute` without `on_refused`. The error can be of any subclass."""
 _WAITS: Final = ("too-early", "restored", "owner-silent")
 """The reasons of an effect that waits for a grace period, for a restore, or for another process."""
+_FAILED_LOOKUPS: Final = ("reconcile-failed", "reconcile-timeout")
 
 
 class StuckError(ValueError):
@@ -100,6 +101,8 @@ def next_failure(
         if _unresolved_reason(cause) == "uncertain":
             reason = NEEDS_OUTCOME
         failure = ConsumerFailure(count, is_stuck, key=encode_key(cause.key), reason=reason)
+        if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
+            failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
     else:
         failure = ConsumerFailure(count, is_stuck, error=None if error is None else error_text(error, ctx.redact))
         if error is not None and has_mark(error, UNHANDLED_REFUSAL):

@@ -29,6 +29,7 @@ from journal._operator.reports.cursor_advice import (
     with_next_attempt,
 )
 from journal._operator.reports.cursor_failures import (
+    STUCK_SECONDS,
     WAITING_NANOSECONDS_MAX,
     describe_grace,
     has_retried_too_long,
@@ -162,7 +163,9 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if candidates and not found.is_stuck:
             found = self._at_waiting(status, candidates[0])
         is_overdue = status.lag_seconds * 1e9 >= WAITING_NANOSECONDS_MAX and selection.stream is None
-        if status.waiting and (status.is_at_limit or is_overdue):
+        # A busy consumer reaches its limit within seconds of an outage, and leaves it by itself afterwards.
+        is_long_at_limit = status.is_at_limit and status.lag_seconds >= STUCK_SECONDS
+        if status.waiting and (is_long_at_limit or is_overdue):
             found = replace(found, is_stuck=True)
         return self._with_advice(replace(found, lag_seconds=status.lag_seconds))
 

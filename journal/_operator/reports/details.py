@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 from functools import cache, partial
 from itertools import islice
-from typing import Any
+from typing import Any, Final
+
+from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
@@ -15,10 +17,13 @@ from journal._consumers.progress import deferred
 from journal._consumers.progress.ownership import live_owner
 from journal._consumers.repairs.cursor_actions import Indexes, holds_event, read_index
 from journal._consumers.repairs.resolutions import is_event_wanted
+from journal._core.rows import get_all
 from journal._core.validation import check_bool, check_limit
 from journal._effects.duplicates import read_duplicates
 from journal._effects.ledger import (
     NOT_STARTED,
+    ended_at,
+    has_succeeded,
     idempotency_key,
     is_failed_compensation,
     is_found,
@@ -54,14 +59,21 @@ from journal._operator.reports.causes import cause_of, effect_group
 from journal._operator.reports.cursors import cursor_statuses
 from journal._operator.reports.key_names import names_in
 from journal._operator.reports.log_entries import log_entry
-from journal._operator.reports.stalls import STALLS
 from journal._operator.reports.waiting import unsettled_effects
 from journal._retention.dependents import has_row_in
 from journal._retention.history import event_position_in_key, linked_outcomes, read_outcomes
-from journal._store import OPEN, UNRESOLVED, Reader, Row, Store, checked
+from journal._store import EFFECTS, OPEN, UNRESOLVED, Reader, Row, Store, checked, shorten
 from journal.errors import CorruptRecordError
 from journal.values import LogEntry
-from journal.values.admin import CursorStatus, Duplicate, EffectDetail
+from journal.values.admin import Duplicate, EffectDetail
+
+_LOOKUP_NANOSECONDS_MAX: Final = 3_600 * 10**9
+"""How long after an attempt its consumer may take to find out the outcome, before an operator is asked to."""
+_REASONS_WITHOUT_LOOKUP: Final = ("orphaned", "conflict")
+"""A consumer that has stopped at an effect for one of these reasons returns to the event, but can't call the effect."""
+
+_Awaited = dict[bytes, str | None]
+"""The keys of the effects to which a consumer will return, each with the reason why it has stopped there, if it has."""
 
 
 def attention(
@@ -128,8 +140,26 @@ def needing_attention(
             if not is_running:
                 left.append(state)
     cursors = cursor_statuses(store, now, indexes, unsettled) if left else []
-    is_stuck = _held_effects(store, [state.record for state in left], cursors, indexes)
-    return found + [each for each in left if not _will_settle(each.record, is_stuck.get(each.record.key), now)]
+    awaited = _awaited_effects(store, [state.record for state in left], indexes)
+    # A cursor can also have stopped at an effect that another caller has attempted.
+    for cursor in cursors:
+        if cursor.key is not None:
+            awaited.setdefault(encode_key(cursor.key), cursor.reason)
+    abandoned = [each for each in left if not _will_settle(each.record, awaited, now)]
+    return found + _without_just_finished(store, abandoned)
+
+
+def _without_just_finished(store: Store, states: list[Row[StoredEffectEvent]]) -> list[Row[StoredEffectEvent]]:
+    """Leave out the effects that their consumers have finished since they were read.
+
+    We read the effects before the cursors. In between, a consumer can finish an effect and pass its event. The effect
+    would then seem to be open with nobody returning to it, which is a false alarm.
+    """
+    keys = [EFFECTS + shorten(state.record.key) for state in states if state.record.consumer]
+    closed = [row.record for row in get_all(store, keys).values() if row is not None]
+    entries = [entry for entry in closed if isinstance(entry, StoredEffectEvent)]
+    finished = {entry.key for entry in entries if entry.phase is ACCEPTED or is_permanent(entry)}
+    return [state for state in states if state.record.key not in finished]
 
 
 def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[Row[StoredEffectEvent]]) -> bool:
@@ -141,52 +171,69 @@ def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[R
     return any(holds_event(store, state.record) for state in uncovered)
 
 
-def _will_settle(entry: StoredEffectEvent, is_stuck: bool | None, now: int) -> bool:
-    """Return whether an effect may still settle without an operator. `is_stuck` is its entry in `_held_effects`."""
-    is_awaited = is_stuck is False
-    if is_unconfirmed_failure(entry):  # A lookup usually makes it final.
-        return is_awaited or is_in_grace(entry, now)
-    if is_in_grace(entry, now):  # A lookup follows.
-        return is_awaited
-    is_repeatable = entry.phase is FAILED and entry.guarantee is IDEMPOTENT and entry.reason != NOT_STARTED
-    return is_repeatable and is_stuck is not None
+def _will_settle(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
+    """Return whether an open effect that isn't running may still settle without an operator."""
+    if _is_repeatable(entry):
+        return entry.key in awaited
+    if is_unconfirmed_failure(entry) and is_in_grace(entry, now):  # Any caller's lookup usually makes it final.
+        return True
+    return _waits_for_lookup(entry, awaited, now)
 
 
-def _held_effects(
-    store: Store, entries: list[StoredEffectEvent], cursors: list[CursorStatus], indexes: Indexes
-) -> dict[bytes, bool]:
-    """Return the keys of the effects to which a consumer will return, each with whether it is stuck there."""
-    is_stuck: dict[bytes, bool] = {}
-    for cursor in cursors:
-        own = [each for each in entries if each.consumer == cursor.name]
+def _is_repeatable(entry: StoredEffectEvent) -> bool:
+    return entry.phase is FAILED and entry.guarantee is IDEMPOTENT and entry.reason != NOT_STARTED
+
+
+def _waits_for_lookup(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
+    """Return whether a consumer is expected to find out what happened to an open effect that isn't running.
+
+    Time ends the wait, and not the consumer's state. One that is paused or throttled, or has very many attempts,
+    doesn't count as stuck for days.
+    """
+    if entry.key not in awaited or awaited[entry.key] in _REASONS_WITHOUT_LOOKUP or has_succeeded(entry):
+        return False
+    return now < ended_at(entry) + _LOOKUP_NANOSECONDS_MAX or is_in_grace(entry, now)
+
+
+def _awaited_effects(store: Store, entries: list[StoredEffectEvent], indexes: Indexes) -> _Awaited:
+    """Return those of some effects whose consumers will return to their events."""
+    awaited: _Awaited = {}
+    for name in {entry.consumer for entry in entries if entry.consumer}:
+        own = [entry for entry in entries if entry.consumer == name]
         with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
-            is_stuck |= _held_by(store, own, cursor, indexes) if own else {}
-        if cursor.key is not None:  # Another caller may have attempted it.
-            is_stuck.setdefault(encode_key(cursor.key), cursor.is_stuck)
-    return is_stuck
+            awaited |= _awaited_by(store, name, own, indexes)
+    return awaited
 
 
-def _held_by(store: Store, own: list[StoredEffectEvent], cursor: CursorStatus, indexes: Indexes) -> dict[bytes, bool]:
-    row = read_row(store, cursor.name)
+def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: Indexes) -> _Awaited:
+    row = read_row(store, name)
     if row is None:
         return {}
-    index = read_index(store, cursor.name, indexes)
+    index = read_index(store, name, indexes)
     positions = {each.event_position for each in own}
-    held = deferred.unpassed(store, cursor.name, row, positions - index.passed) | (positions & index.queued)
-    is_stuck = {}
+    held = deferred.unpassed(store, name, row, positions - index.passed) | (positions & index.queued)
+    awaited: _Awaited = {}
     for entry in (each for each in own if each.event_position in held):
-        is_stuck[entry.key] = cursor.is_stuck
-        # Another stream's failure changes nothing for this one. The result only matters for an open effect.
-        if cursor.blocked_groups and cursor.reason not in STALLS and entry.phase is not FAILED:
-            failed = deferred.read_failure(store, cursor.name, row, entry.event_position)
-            is_stuck[entry.key] = failed is not None and failed.failure.is_stuck
-    return is_stuck
+        failure = row.failure
+        # This takes a read, and the reason doesn't matter for the many effects that are simply repeated.
+        if row.waiting is not None and not _is_repeatable(entry):
+            failed = deferred.read_failure(store, name, row, entry.event_position)
+            failure = failed.failure if failed else failure
+        awaited[entry.key] = failure.reason if failure and failure.key == entry.key else None
+    return awaited
 
 
-def effect(store: Store, key: Any, indexes: Indexes) -> EffectDetail | None:
+def effect(store: Store, key: Any, now: int, indexes: Indexes) -> EffectDetail | None:
     """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
     state = read_state(store, encode_key(key))
-    return effect_detail(store, state, indexes) if state and record_of(state) else None
+    if state is None or record_of(state) is None:
+        return None
+    detail = effect_detail(store, state, indexes)
+    entry = state.record
+    if not is_open(state) or detail.worker or _is_repeatable(entry):
+        return detail
+    awaited = _awaited_effects(store, [entry], indexes)
+    return replace(detail, is_waiting=_waits_for_lookup(entry, awaited, now))
 
 
 def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> EffectDetail:

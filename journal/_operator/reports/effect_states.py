@@ -17,6 +17,9 @@ from journal.values.admin import EffectDetail
 ADVICE: Final = {
     "running": "An attempt is running. Wait for its outcome.",
     "accepted": "The effect happened, and needs nothing more.",
+    "waiting-for-lookup": "The effect may have happened, and its consumer will look it up, repeat it if that is safe, "
+    "or record it as uncertain. You need not resolve it. If its outcome is still unknown an hour after the "
+    "attempt, it is listed with the uncertain effects.",
     "interrupted": "The effect may have happened. Its attempt was interrupted. "
     "The next call with this key looks it up, repeats it if that is safe, or records it as uncertain. "
     "If no call will follow, check the provider and resolve the effect.",
@@ -91,6 +94,8 @@ def state_of(effect: EffectDetail) -> str:
     """Return the name of an effect's current state, which is a key of `ADVICE`."""
     record = effect.record
     state = recorded_state(asdict(record), is_found=effect.is_found)
+    if effect.is_waiting and state in ("started", "failed"):  # The other states say more about what is awaited.
+        return "waiting-for-lookup"
     if state == "started":
         return "running" if effect.worker else "interrupted"
     if state == "unwanted" and effect.may_have_happened:

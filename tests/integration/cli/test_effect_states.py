@@ -35,7 +35,7 @@ def charge(shop: Shop, *responses: object, lookup: Stub | None = None, idempoten
 
 def time_out(shop: Shop) -> None:
     charge(shop, TimeoutError())
-    shop.clock.advance(60)
+    shop.clock.advance(3_600)
 
 
 def refuse_retry(shop: Shop, lookup: Stub | None) -> None:
@@ -95,6 +95,7 @@ def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
     "state, reach, is_in_status",
     [
         ("accepted", lambda shop: charge(shop, "ch_1"), False),
+        ("waiting-for-lookup", lambda shop: charge(shop, TimeoutError(), lookup=Stub("ch_1")), True),
         ("interrupted", time_out, True),
         ("uncertain", lambda shop: charge(shop, TimeoutError(), "again"), True),
         ("uncertain", lambda shop: lose_charge(shop, TimeoutError()), True),

@@ -51,7 +51,7 @@ def run_each_command(output: str, folder: Path) -> list[str]:
             "Action required: 1 uncertain effect, 1 stuck consumer.",
             ["resolve", "skip", "skip", "resolve"],
         ),
-        ("outage", "Action required: 1 stuck consumer.", ["show", "skip"]),
+        ("outage", "Action required: 1 stuck consumer. 'hooks': TimeoutError: no answer", ["show", "skip"]),
         ("failing_timer", "Action required: 1 failing timer.", ["cancel-timer"]),
         ("restore", "Action required: unconfirmed restore.", ["store"]),
     ],

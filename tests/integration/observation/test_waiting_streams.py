@@ -223,7 +223,7 @@ def test_hung_call_is_named_although_another_stream_is_stuck(tenants: Tenants, c
 
 
 @on_both_stores
-def test_bound_needs_an_operator_but_is_no_stall(tenants: Tenants, clock: ManualClock) -> None:
+def test_limit_needs_an_operator_after_five_minutes_but_is_no_stall(tenants: Tenants, clock: ManualClock) -> None:
     def intents(event: Committed) -> list[Intent]:
         run = raising(TimeoutError("no answer")) if event.stream != "ok" else lambda: None
         return [Intent(event.effect_key("charge"), run, idempotent=20 * HOUR)]
@@ -234,10 +234,14 @@ def test_bound_needs_an_operator_but_is_no_stall(tenants: Tenants, clock: Manual
             tenants.j.wait_for_cursor("hooks", tenants.at[f"ok-{number}"], only=True)
             tenants.append(f"t{number}-1")
             status = tenants.wait_for(blocked=number + 1)
-            assert status.is_at_limit == status.is_stuck == (number == 3)
+            assert (status.is_at_limit, status.is_stuck) == (number == 3, False)
         tenants.append("ok-4")
         tenants.wait_for(blocked=4, deferred=5)
-        clock.advance(2 * HOUR)
+        clock.advance(299)
+        assert not tenants.admin.status().needs_operator
+        clock.advance(1)
+        assert tenants.status().is_stuck
+        clock.advance(2 * HOUR - 300)
         status = tenants.status()
 
     assert (status.reason, status.op_id, status.lag_seconds) == ("failed", "t0-1", 2 * HOUR)
