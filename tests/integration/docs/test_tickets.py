@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -22,6 +23,7 @@ from journal.contrib import sql
 from tests.integration.docs.box_office import HOLD_SECONDS, PAYMENT_SECONDS, BoxOffice, Stripe
 from tests.integration.docs.listings import extend
 from tests.integration.docs.pages import ROOT
+from tests.integration.docs.ticket_outage import WatchedOffice
 from tests.integration.docs.ticket_restore import CLOCK_IN_THE_PAST, Customers, Operator
 from tests.support import cli
 from tests.support.postgres import Cluster, free_port
@@ -30,6 +32,7 @@ from tests.support.threads import TIMEOUT_SECONDS, wait_until
 EXAMPLE = ROOT / "docs/examples/tickets"
 CUSTOMERS = 400 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 60
 CUSTOMERS_AFTER_BACKUP = 150 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 15
+OUTAGE_REAL_SECONDS = 60 if os.environ.get("JOURNAL_TEST_FULL_SIZE") else 0
 UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--port")
 DIE_AFTER_CHARGE = """
 import os, signal
@@ -282,6 +285,64 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
     assert requests_to_stripe == []
     charge_count = len(stripe.records("charge"))
     print(f"{lost_count} lost events in {held_count} held streams, {charge_count} charges")
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+def office(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[WatchedOffice]:
+    url = request.getfixturevalue("new_cluster")().url if request.param == "postgres" else ""
+    monkeypatch.setenv("DATABASE_URL", url)
+    monkeypatch.syspath_prepend(Path.cwd())
+    edit("domain.py", "minutes=15", "seconds=20")
+    run_module("alembic", "upgrade", "head")
+    with WatchedOffice(url) as office:
+        for _ in range(8):
+            office.visit()
+        office.watch_until(lambda: office.outcomes()["paid"] + office.outcomes()["declined"] == 5)
+        yield office
+
+
+def test_outage_of_a_minute_needs_no_operator(office: WatchedOffice) -> None:
+    office.providers.failing_methods = ("GET", "POST")
+    ends_at = time.monotonic() + OUTAGE_REAL_SECONDS
+    while len(office.visits) < 64 or time.monotonic() < ends_at:
+        office.visit()
+        office.read_status()
+        time.sleep(OUTAGE_REAL_SECONDS / 300)  # In real time, about five customers arrive each second.
+    office.watch_until(lambda: office.most_blocked >= 16)
+    if not OUTAGE_REAL_SECONDS:
+        office.skip_ahead(60)
+        office.read_status()
+
+    office.providers.failing_methods = ()
+    if not OUTAGE_REAL_SECONDS:
+        office.skip_ahead(60)  # This ends the grace period of the last attempts.
+    office.watch_until(lambda: office.outcomes().total() == len(office.visits))
+
+    print(office.summary())
+    assert office.alarms == set()
+    buyers, declines, leavers = map(office.visits.count, ("buys", "is declined", "leaves"))
+    assert office.outcomes() == {"paid": buyers, "declined": declines, "expired": leavers}
+    assert sum(charge.paid for charge in office.providers.records("charge")) == buyers
+
+
+@pytest.mark.parametrize("error", ["Stripe is down", "Stripe can't list charges"])
+def test_lasting_outage_needs_an_operator_and_names_the_error(office: WatchedOffice, error: str) -> None:
+    is_lookup_down = "list" in error
+    office.providers.failing_methods = ("GET", "POST") if is_lookup_down else ("POST",)
+    for _ in range(3):
+        office.visit()
+    office.watch_until(lambda: office.most_blocked)
+    assert office.alarms == set()
+
+    def has_alarm_after_more_retries() -> bool:
+        office.skip_ahead(10)
+        return bool(office.alarms)
+
+    office.watch_until(has_alarm_after_more_retries)
+
+    (alarm,) = office.alarms
+    assert alarm.startswith("Action required: 1 stuck consumer. 'payments': ")
+    assert error in alarm
 
 
 def lose_journal(url: str) -> None:
