@@ -7,7 +7,7 @@ from typing import Final
 
 from journal._codec.text import mask_varying
 from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_failure
-from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
+from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RECONCILE, VIA_RESOLVE, StoredEffectEvent
 from journal._store import Reader, Row, digest, encode, superseded
 
 _CODE: Final = re.compile(
@@ -51,6 +51,22 @@ def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
     """Return the error in an effect's previous record, if there is one."""
     previous = superseded(state.position, state.record)
     return getattr(reader.read_records([previous])[0].record, "error", None) if previous else None
+
+
+def error_before_retry(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
+    """Return the error of the attempt before a retry, which a lookup's "not performed" may have followed."""
+    previous = superseded(state.position, state.record)
+    if not previous:
+        return None
+    row = reader.read_records([previous])[0]
+    if is_denied_by_lookup(row.record):
+        return error_before(reader, row)
+    return getattr(row.record, "error", None)
+
+
+def is_denied_by_lookup(record: object) -> bool:
+    """Return whether a record says that a lookup didn't find the effect. It doesn't repeat the attempt's error."""
+    return isinstance(record, StoredEffectEvent) and record.phase is FAILED and record.via is VIA_RECONCILE
 
 
 def effect_group(name: str | None, cause: str, own: set[str]) -> str:

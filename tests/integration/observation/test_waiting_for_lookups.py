@@ -137,6 +137,17 @@ def test_effect_that_is_found_while_the_status_is_read_is_not_listed(
     assert not Admin(j).status().needs_operator
 
 
+def test_consumer_keeps_its_error_during_the_retry_after_a_lookup(j: Journal) -> None:
+    def read_error() -> str | None:
+        return Admin(j).consumers()[0].error
+
+    j.recover("shop", intents=charges())
+    retry = Intent("charge", read_error, reconcile=Stub(journal.NotPerformed("no such charge")))
+    j.recover("shop", intents=lambda _: [retry])
+
+    assert j.result("charge") == "TimeoutError: no answer"
+
+
 def test_direct_call_is_listed_at_once(j: Journal) -> None:
     with pytest.raises(journal.EffectUnresolvedError):
         j.effect("charge", run=Stub(TimeoutError()), reconcile=Stub(ConnectionError()))
