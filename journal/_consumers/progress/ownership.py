@@ -199,7 +199,8 @@ def _has_successor(row: CursorRow, store: _store.Store) -> bool:
 
 
 def _without_attempts(row: CursorRow) -> CursorRow:
-    return replace(row, owner=0, failure=None, active_at=0, crashes=0, is_resting=False)
+    """Clear every field that another process can change by failing at the same event. None may end our backoff."""
+    return replace(row, owner=0, failure=None, active_at=0, crashes=0, is_resting=False, unreadable=0, successor=0)
 
 
 def is_running(store: _store.Store, row: CursorRow) -> bool:

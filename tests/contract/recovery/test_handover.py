@@ -112,6 +112,23 @@ def test_two_old_processes_do_not_pass_the_cursor_back_and_forth(releases: Open,
 
 
 @pytest.mark.postgres
+def test_new_release_that_is_stuck_backs_off_although_an_old_one_takes_over(releases: Open) -> None:
+    old_errors, new_errors = Stub(None), Stub(None)
+    old, new = releases(OLD_EVENTS, on_error=old_errors), releases(NEW_EVENTS, on_error=new_errors)
+    new.append("order-1", Shipped(), op_id="shipped")
+
+    def faulty_intents(event: Committed) -> list[Intent]:
+        raise ValueError("a bug in the new release")
+
+    with consumer(new, Stub(), intents=faulty_intents, retry=Retry(initial=3600, maximum=3600, attempts=1)):
+        wait_until(lambda: status_of(new).is_stuck)
+        with consumer(old, Stub(), retry=Retry(initial=0.1, maximum=0.1)):
+            wait_until(lambda: len(old_errors.calls) >= 12 or len(new_errors.calls) > 1)
+
+            assert len(new_errors.calls) == 1
+
+
+@pytest.mark.postgres
 @with_one_or_several_workers
 def test_cursor_is_handed_over_if_an_effect_reads_a_later_event_of_a_new_type(releases: Open, concurrency: int) -> None:
     old, new = releases(OLD_EVENTS), releases(NEW_EVENTS)
