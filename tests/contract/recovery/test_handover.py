@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from typing import Any
 
 import msgspec
@@ -10,8 +11,10 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry
 from journal._log.cursors import read_row
+from journal._timers import polling
 from journal.admin import Admin
 from journal.errors import InvalidOperationError
+from journal.testing import ManualClock
 from journal.values.admin import CursorStatus
 from tests.support.peer import Peer
 from tests.support.peer_main import Cancelled, Ordered
@@ -161,6 +164,27 @@ def test_error_about_an_event_that_the_owner_can_decode_is_an_ordinary_failure(
         wait_until(lambda: status_of(j).error)
 
         assert "older code" not in (status_of(j).advice or "")
+
+
+@pytest.mark.postgres
+def test_new_release_fires_a_timer_as_soon_as_an_old_one_has_failed_at_it(
+    releases: Open, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(polling, "_RETRY_SECONDS", 3600)
+    old_clock, new_clock = ManualClock(), ManualClock()
+    old, new = releases(OLD_EVENTS, clock=old_clock), releases(NEW_EVENTS, clock=new_clock)
+    new.schedule("order-1", Shipped(), op_id="shipped", after=timedelta(seconds=1))
+    new.schedule("order-2", Ordered(), op_id="ordered", after=timedelta(0))
+    sent: list[str] = []
+
+    with consumer(new, sent.append):
+        wait_until(lambda: sent)  # The new release has polled the timers.
+        old_clock.advance(timedelta(seconds=2))
+        old.fire_timers()
+        assert new.timers()[0].state == "failing"
+        new_clock.advance(timedelta(seconds=2))
+
+        wait_until(lambda: "shipped" in sent)
 
 
 @pytest.fixture
