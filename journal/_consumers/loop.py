@@ -205,9 +205,10 @@ class Consumer(ABC):
             if not self.control.is_stopping():
                 yield from waiting.wait_or_drain(self._ctx, self._hooks, watch)
 
-    def _head_if_idle(self, seen: int, reader: _store.Reader) -> int | None:
+    def _head_if_idle(self, seen: int, store: _store.Store) -> int | None:
         """Check the cursor. Return the head, or `None` if there is an event after `seen`."""
         cursor = self._cursor
+        reader = store.recent()
         event_reads = reading.Scan(reader, cursor.stream, seen).reads_of_first()
         reader = _store.read_ahead(reader, cursor.check, reading.head, *event_reads)
         cursor.check(reader)

@@ -48,6 +48,7 @@ class Projection(Consumer):
     ) -> None:
         super().__init__(ctx, hooks, control, name, stream, retry)
         self._pager = Pager(ctx.monotonic, past_compacted)
+        self._last_applied: int | None = None
 
     @abstractmethod
     def _read_checkpoint(self) -> Steps[int]:
@@ -67,10 +68,16 @@ class Projection(Consumer):
 
     def _advance(self) -> Steps[None]:
         while True:
-            yield from outbox.drain(self._ctx, self._hooks)
+            if self._ctx.drains_outbox and (yield from Read(self._has_enqueued_events)):
+                yield from outbox.drain(self._ctx, self._hooks)
             yield from self._with_lease(self._run_round())
             if not self._pager.has_more:
                 return
+
+    def _has_enqueued_events(self, store: _store.Store) -> bool:
+        read_entries = partial(outbox.first_page, start=_store.HELD)
+        (entries,) = _store.read_together(store.recent(), read_entries)
+        return bool(entries)
 
     def _with_lease(self, steps: Steps[T]) -> Steps[T]:
         lease = None
@@ -111,11 +118,15 @@ class Projection(Consumer):
         with self._pager.applying():
             for page in self._pager.pages(events, before):
                 yield from self._apply_page(page)
+                self._last_applied = page[-1].position
                 was_emptied = cursor.position != page[-1].position
                 if was_emptied or self.control.is_stopping():
                     break
 
-    def _read_events(self, after: int, reader: _store.Reader) -> list[Committed]:
+    def _read_events(self, after: int, store: _store.Store) -> list[Committed]:
+        # Another process that has taken over may have moved the checkpoint past the head that we have last seen.
+        # Comparing the two would look like an invalid cursor, so only our own checkpoint may meet an older head.
+        reader = store.recent() if after == self._last_applied else store
         events = self._pager.read(reader, self._hooks.schema, self._cursor.stream, after)
         # Check the cursor after reading the checkpoint. Another process may have taken over in the meantime, and be
         # applying the events after that same checkpoint. We would then both apply them.

@@ -36,7 +36,7 @@ _WRITE_BYTES_MAX: Final = 100_000_000
 Result = Receipt | Conflict | CorruptRecordError | Literal["retry", "retired"]
 
 _APPLIED, _CONFLICT, _RETRY = b"acr"
-_DELETE: Final = -1
+DELETE: Final = -1
 _ANY_RECORD: Final = b""
 """A key that stands for the log itself. Only the range of `read_log` contains it."""
 
@@ -284,7 +284,7 @@ def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dic
 
     Returns:
         Two dictionaries by row key, and a list. The first has the number of records after which the head is the row's
-        position, or `_DELETE`. The second has the values. The list has the key in `STREAMS` that counts each event.
+        position, or `DELETE`. The second has the values. The list has the key in `STREAMS` that counts each event.
         Of the rows for `Write.tags`, only each value's own row is included, because the other keys contain positions.
     """
     changes: dict[bytes, int] = {}
@@ -292,13 +292,13 @@ def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dic
     streams = [STREAMS + record.stream.encode() for record in write.records if type(record) is OperationRecord]
     for key, value in write.rows:
         if value is None:
-            changes[key] = _DELETE
+            changes[key] = DELETE
         else:
             changes[key] = records_before + len(write.records)
             values[key] = value
     for key, row in index_changes(enumerate(write.records, records_before + 1)).items():
         if row is None:
-            changes[key] = _DELETE
+            changes[key] = DELETE
         elif not row[1]:
             changes[key] = row[0]
         elif type(write.records[row[0] - records_before - 1]) is not OperationRecord:  # The server counts events.

@@ -1,8 +1,8 @@
 """The reads of the decisions in one batch.
 
-Other commits of the handle wait while a decision reads, so round trips are saved in two ways: equal queries are sent
-once, and the first queries of all decisions are sent together. The server repeats each query under the writer lock, so
-a result that is out of date only causes a retry.
+Other commits of the handle wait while a decision reads, so round trips are saved in three ways: equal queries are sent
+once, the first queries of all decisions are sent together, and a cursor's row comes from the handle's copy. The server
+repeats each query under the writer lock, so a result that is out of date only causes a retry.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from journal._backends.postgres.format import unpack
-from journal._backends.postgres.reader import HEAD_QUERY, QueryReader
+from journal._backends.postgres.reader import HEAD_QUERY, Query, QueryReader
 from journal._backends.postgres.session import ServerSession
 from journal._store import BatchReader, Decision, KeyRange, Pending, Reader
 
@@ -56,7 +56,7 @@ class DecisionReader(QueryReader, BatchReader):
         self.send(first_queries(functions))
         return self
 
-    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         """Run a query, unless its result is known. Raise `DependencyError` if `ranges` contain a changed key."""
         for low, high in ranges:
             if bisect_left(self._changed, low) < bisect_left(self._changed, high):
@@ -78,21 +78,23 @@ class _PrefetchReader(QueryReader):
     """Ends each function at its first query, and collects those queries in `unsent`."""
 
     def __init__(self) -> None:
-        self.unsent: dict[bytes, None] = {}
+        self.unsent: dict[Query, None] = {}
 
-    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         self.unsent[query] = None
         raise UnknownResultError
 
 
-def prefetch(session: ServerSession, writes: Sequence[Pending]) -> Results:
-    """Send the first queries of the decisions among `writes` that are not guessed, in one round trip.
+def prefetch(session: ServerSession, writes: Sequence[Pending], guess: Callable[[], Results]) -> Results:
+    """Return the results for the first queries of the decisions among `writes` that have no guess of their own.
 
-    If a decision raises an exception before it reads, that becomes its result.
+    The queries for which `guess` has no result are sent in one round trip. If a decision raises an exception before it
+    reads, that becomes its result.
     """
     waiting = [each for each in writes if isinstance(each.request, Decision) and not each.request.guess]
+    results = guess() if waiting else {}
     if len(waiting) < 2:
-        return {}
+        return results
     reader = _PrefetchReader()
     for pending in waiting[:DECISIONS_MAX]:
         try:
@@ -101,12 +103,11 @@ def prefetch(session: ServerSession, writes: Sequence[Pending]) -> Results:
             pass
         except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
             pending.result = error
-    if not reader.unsent:
-        return {}
-    return dict(zip(reader.unsent, session.read_unconfirmed(list(reader.unsent)), strict=True))
+    DecisionReader(session, results, []).send(reader.unsent)
+    return results
 
 
-def first_queries(functions: Iterable[Callable[[Reader], Any]]) -> list[bytes]:
+def first_queries(functions: Iterable[Callable[[Reader], Any]]) -> list[Query]:
     """Return the first queries of functions. The functions must read something, and do nothing else before."""
     reader = _PrefetchReader()
     for function in functions:

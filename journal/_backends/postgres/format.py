@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import struct
+from collections.abc import Sequence
 from typing import Any, Final
 from zlib import crc32
 
@@ -21,6 +23,9 @@ An event has no checksum if the server has left out its payload, and has checked
 
 unpack: Final = msgspec.msgpack.Decoder().decode
 _decode_operation: Final = msgspec.msgpack.Decoder(OperationRecord).decode
+_pack_length: Final = struct.Struct(">Bi").pack
+_pack_bigint: Final = struct.Struct(">Bq").pack
+_NIL: Final = b"\xc0"
 
 
 def to_hex(data: bytes) -> str:
@@ -88,3 +93,27 @@ def load_row(packed: PackedRow) -> Row:
     if key and key not in index_keys(record):
         return Row(key, position, problem="the index row points to another record")
     return Row(key, position, replace(record, sequence=sequence or 0) if type(record) is OperationRecord else record)
+
+
+def pack_row(
+    key: bytes, position: int, *, value: bytes | None = None, checksum: int | None = None, body: bytes | None = None
+) -> bytes:
+    """Return the same bytes as the SQL function `pack_row`, for a row that doesn't refer to an event.
+
+    The server compares the hashes of results, so an equal value in another MessagePack encoding wouldn't do.
+    """
+    fields = (_pack(key), _pack(position), _pack(value), _NIL, _pack(checksum), _pack(body))
+    return b"\x96" + b"".join(fields)
+
+
+def pack_rows(rows: Sequence[bytes]) -> bytes:
+    """Return the same bytes as the SQL function `pack_list`."""
+    return _pack_length(0xDD, len(rows)) + b"".join(rows)
+
+
+def _pack(item: bytes | int | None) -> bytes:
+    if item is None:
+        return _NIL
+    if isinstance(item, int):
+        return _pack_bigint(0xD3, item)
+    return _pack_length(0xC6, len(item)) + item

@@ -28,10 +28,22 @@ from journal.errors import CorruptRecordError
 _BIGINT_MAX: Final = 2**63 - 1
 
 
+class Query(bytes):
+    """A value of the SQL type `query`. It also keeps the fields from which `recent` answers it."""
+
+    method: str
+    keys: Sequence[bytes]
+    low: bytes
+    high: bytes
+    stream: bytes | None
+    position: int
+    limit: int
+
+
 class QueryReader:
     """The base of the readers. `Reader` documents the methods."""
 
-    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         """Return the result of `query`. `ranges` are the keys that it depends on, for detecting conflicting writes."""
         raise NotImplementedError
 
@@ -163,9 +175,9 @@ def encode_query(
     count: int = 0,
     bytes_max: int = PAGE_BYTES_MAX,
     positions: Sequence[int] = (),
-) -> bytes:
+) -> Query:
     """Return a value of the SQL type `query`."""
-    return binary.to_composite(
+    encoded = binary.to_composite(
         binary.text(method),
         binary.byteas(keys) if keys else binary.NULL,
         binary.bytea(low),
@@ -176,6 +188,15 @@ def encode_query(
         binary.bigint(bytes_max),
         binary.bigints(positions) if positions else binary.NULL,
     )
+    query = Query(encoded)
+    query.method = method
+    query.keys = keys
+    query.low = low or b""
+    query.high = high or b""
+    query.stream = stream
+    query.position = position
+    query.limit = count
+    return query
 
 
 HEAD_QUERY: Final = encode_query("head")

@@ -28,6 +28,9 @@ MANAGE: Final = "CALL :schema.manage_v6($1, $2, NULL)"
 
 _pack_witness_start: Final = struct.Struct(">i iiq iiq iiq").pack
 
+Version = tuple[int, int]
+"""A state's `restored_at` and `changed_at`. It grows with each commit, but not when an event is enqueued."""
+
 
 class Witness(msgspec.Struct, frozen=True, gc=False):
     """The latest state that a handle knows to be durable, sent as the SQL type `witness` to detect lost commits."""
@@ -39,6 +42,11 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
     changed_at: int = -1
     head: int = 0
     digest: bytes | None = None
+
+    @property
+    def version(self) -> Version:
+        """The version of this state."""
+        return self.restored_at, self.changed_at
 
     def to_composite(self) -> bytes:
         """Return the parameter of a read or commit. For speed, its field count and numbers are packed in one call."""
@@ -57,13 +65,24 @@ def _encode_names(journal_id: str, failover: str | None, fsync: str) -> bytes:
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
-    """The state that a read saw or a commit left, and its result as MessagePack."""
+    """The state that a read saw or a commit left, and its result as MessagePack.
+
+    Attributes:
+        follows_witness: Whether this is a commit that was applied directly to the state of its witness, and that has
+            left the outbox empty. The routines of earlier releases never say so.
+    """
 
     restored_at: int
     changed_at: int
     head: int
     digest: bytes | None
     result: msgspec.Raw
+    follows_witness: bool = False
+
+    @property
+    def version(self) -> Version:
+        """The version of this state."""
+        return self.restored_at, self.changed_at
 
 
 decode_reply: Final = msgspec.msgpack.Decoder(Reply).decode
@@ -75,6 +94,7 @@ class ServerSession:
 
     Attributes:
         is_restored: As in `Store`.
+        latest_version: The highest version in any reply, even if it isn't known to be durable.
         on_restored: Called when the journal turns out to have been marked as restored.
     """
 
@@ -82,6 +102,7 @@ class ServerSession:
         self.client = client
         self.witness = Witness(journal_id, None if readonly else client.address.failover, client.address.fsync)
         self.is_restored = False
+        self.latest_version: Version = (0, 0)
         self.on_restored: Callable[[], None] = lambda: None
         self._lock = threading.RLock()
 
@@ -113,14 +134,15 @@ class ServerSession:
             self.client.execute(MANAGE, (b"review_history", witness.to_jsonb()), seconds)
             packed = self.client.execute(sql, parameters, seconds)
         reply = decode_reply(packed)
-        if sql is not READ_UNCONFIRMED:
-            self._advance(reply)
+        self._advance(reply, is_durable=sql is not READ_UNCONFIRMED)
         return reply
 
-    def _advance(self, reply: Reply) -> None:
+    def _advance(self, reply: Reply, *, is_durable: bool) -> None:
+        version = reply.version
         with self._lock:
+            self.latest_version = max(self.latest_version, version)
             known = self.witness
-            if (reply.restored_at, reply.changed_at) <= (known.restored_at, known.changed_at):
+            if not is_durable or version <= known.version:
                 return
             if reply.restored_at > known.restored_at:
                 self.is_restored = True

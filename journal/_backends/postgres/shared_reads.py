@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from journal._backends.postgres.client import REPLY_SECONDS
-from journal._backends.postgres.session import ServerSession, split_results
+from journal._backends.postgres.session import Reply, ServerSession, split_results
 from journal.errors import JournalUnavailableError
 
 _QUERIES_MAX: Final = 32
@@ -34,7 +34,12 @@ class SharedReads:
         self._next = _SharedRequest()
 
     def read(self, queries: Sequence[bytes]) -> list[msgspec.Raw]:
-        """Run queries in one snapshot with retries.
+        """Run queries in one snapshot with retries."""
+        _, results = self.read_with_reply(queries)
+        return results
+
+    def read_with_reply(self, queries: Sequence[bytes]) -> tuple[Reply, list[msgspec.Raw]]:
+        """Act like `read`, and also return the reply, which has the state of the snapshot.
 
         If the sender fails or is interrupted, each of the other threads tries for itself.
         """
@@ -49,17 +54,17 @@ class SharedReads:
         request.unsent.extend(queries)
         with request.lock:
             answer = request.answer
-            if answer is None or not answer.keys() >= set(queries):
+            if answer is None or not answer.results.keys() >= set(queries):
                 with self.turn(since):
                     answer = request.answer = self._send(request, queries)
-        return [answer[query] for query in queries]
+        return answer.reply, [answer.results[query] for query in queries]
 
     def _send(self, request: _SharedRequest, own: Sequence[bytes]) -> _Answer:
         self._next = _SharedRequest()
         queries = list(dict.fromkeys([*request.unsent, *own]))
         request.unsent.clear()
         reply = self._session.run(self._sql, queries)
-        return dict(zip(queries, split_results(reply.result), strict=True))
+        return _Answer(reply, dict(zip(queries, split_results(reply.result), strict=True)))
 
     @contextlib.contextmanager
     def turn(self, since: float) -> Iterator[None]:
@@ -78,8 +83,11 @@ class SharedReads:
             self._thread_ids.remove(threading.get_ident())
 
 
-_Answer = dict[bytes, msgspec.Raw]
-"""The result of each query."""
+class _Answer(msgspec.Struct, frozen=True):
+    """A reply, and the result of each of its queries."""
+
+    reply: Reply
+    results: dict[bytes, msgspec.Raw]
 
 
 class _SharedRequest(msgspec.Struct):

@@ -8,9 +8,8 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, NoReturn
-
-import msgspec
 
 from journal._backends.lmdb.endpoint import write_backup
 from journal._backends.postgres import levels, owners
@@ -19,7 +18,8 @@ from journal._backends.postgres.client import LEVEL_TOO_HIGH, REPLY_SECONDS, Cli
 from journal._backends.postgres.decisions import Results, first_queries
 from journal._backends.postgres.format import to_literal, unpack
 from journal._backends.postgres.listener import Listener
-from journal._backends.postgres.reader import HEAD_QUERY, QueryReader
+from journal._backends.postgres.reader import HEAD_QUERY, Query, QueryReader
+from journal._backends.postgres.recent import AGE_SECONDS_MAX, RecentReads, Send
 from journal._backends.postgres.schema import has_old_routines, open_schema, read_identity, read_move
 from journal._backends.postgres.session import MANAGE, READ, READ_UNCONFIRMED, ServerSession
 from journal._backends.postgres.shared_reads import SharedReads
@@ -88,6 +88,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
             # one.
             self._reads = SharedReads(self.session, READ)
             self._unconfirmed_reads = SharedReads(self.session, READ_UNCONFIRMED)
+            self._recent = RecentReads(self.session, self._reads)
             restore = read_restored(self)
             self.session.is_restored = restore is not None
             if not readonly and restore is not None and restore.lacks_gap(head := self.head()):
@@ -97,7 +98,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
         except BaseException:
             client.disconnect()
             raise
-        self._writer = Writer(self.session, self._heartbeat)
+        self._writer = Writer(self.session, self._heartbeat, self._recent)
         self._thread = threading.Thread(
             target=self._send_heartbeats, args=(weakref.ref(self), self._stopped), name="journal-heartbeat", daemon=True
         )
@@ -139,13 +140,17 @@ class PostgresStore(QueryReader, BatchReader, Store):
 
     @contextlib.contextmanager
     def listen(self, *, on_event: Callable[[int], None], on_lost: Callable[[str], None]) -> Iterator[None]:
-        listener = Listener(self.session, self.owner, on_event, on_lost)
+        def announce(position: int) -> None:
+            self._recent.note_event(position)  # before a consumer wakes up and asks the copy
+            on_event(position)
+
+        listener = Listener(self.session, self.owner, announce, on_lost)
         try:
             yield
         finally:
             listener.stop()
 
-    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         return unpack(self._reads.read([query])[0])
 
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
@@ -154,8 +159,14 @@ class PostgresStore(QueryReader, BatchReader, Store):
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         self._writer.commit(self, take(), deadline)
 
-    def unconfirmed(self) -> Reader:
-        return _AheadReader(self._unconfirmed_reads.read, {})
+    def unconfirmed(self, age_seconds: float = 0) -> Reader:
+        return _AheadReader(partial(self._recent.read_or_send, age_seconds, self._unconfirmed_reads.read), {})
+
+    def recent(self) -> Reader:
+        # Only the first read-ahead may refresh the copy. The reads that depend on its results differ in each round, so
+        # the copy would keep repeating them for nothing.
+        send = partial(self._recent.read_or_send, AGE_SECONDS_MAX, self._reads.read)
+        return _AheadReader(send, {}, send_ahead=self._recent.read)
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         asked_at = processes.uptime_ns()
@@ -260,16 +271,21 @@ class PostgresStore(QueryReader, BatchReader, Store):
 
 @dataclass
 class _AheadReader(QueryReader, BatchReader):
-    """`send` returns the result of each query. Those in `known` are not sent again."""
+    """`send` returns the result of each query. Those in `known` are not sent again.
 
-    send: Callable[[list[bytes]], list[msgspec.Raw]]
+    If `send_ahead` is set, this reader's `prefetch` uses it instead of `send`.
+    """
+
+    send: Send
     known: Results
+    send_ahead: Send | None = None
 
-    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         return unpack(self.known[query] if query in self.known else self.send([query])[0])
 
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
         queries = first_queries(functions)
         if self.known.keys() >= set(queries):
             return self
-        return _AheadReader(self.send, dict(zip(queries, self.send(queries), strict=True)))
+        send = self.send_ahead or self.send
+        return _AheadReader(self.send, dict(zip(queries, send(queries), strict=True)))

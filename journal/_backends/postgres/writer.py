@@ -36,6 +36,7 @@ from journal._backends.postgres.decisions import DECISIONS_MAX, DecisionReader, 
 from journal._backends.postgres.levels import raise_level
 from journal._backends.postgres.listener import EVENT
 from journal._backends.postgres.owners import Heartbeat
+from journal._backends.postgres.recent import RecentReads
 from journal._backends.postgres.session import COMMIT, ServerSession, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
 from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
@@ -85,7 +86,8 @@ class Writer:
         is_full: Set until records can be appended again.
     """
 
-    def __init__(self, session: ServerSession, heartbeat: Heartbeat) -> None:
+    def __init__(self, session: ServerSession, heartbeat: Heartbeat, recent: RecentReads) -> None:
+        self._recent = recent
         self._session = session
         self._location = session.client.address.location
         self._heartbeat = heartbeat
@@ -117,7 +119,7 @@ class Writer:
                     restore.restore_id if (restore := read_restored(reader)) else "",
                 )
             # The decisions that remain after the first batch usually depend on each other.
-            results = prefetch(self._session, writes) if is_first and len(writes) > 1 else {}
+            results = prefetch(self._session, writes, self._recent.guess_cursors) if is_first else {}
             is_first = False
             entries, batch = self._prepare(reader, queue, cache, results)
             prepared = time.monotonic()
@@ -203,16 +205,20 @@ class Writer:
             request = batch.encode(
                 self._owner, self._number, reserve_for=reserve_for, is_first_request=not earlier, notice=notice
             )
+            sent = self._recent.now()
             self._unanswered = self._number
             try:
                 reply = self._session.send(COMMIT, witness, request, seconds)
-            except StatementError as error:
-                if _is_before_commit(error):
+            except BaseException as error:
+                self._recent.invalidate()  # The batch may have been applied.
+                if isinstance(error, StatementError) and _is_before_commit(error):
                     self._unanswered = earlier
                 raise
-            for entry, result in zip(entries, batch.results(reply.result), strict=True):
+            results = batch.results(reply.result)
+            for entry, result in zip(entries, results, strict=True):
                 entry.pending.result = self._result(entry, result)
             self._unanswered = 0
+            self._recent.note_commit(witness, sent, reply, [each for each in results if type(each) is Receipt])
             if self.is_full and any(map(_has_appended, entries)):
                 self.is_full = False
 

@@ -344,7 +344,7 @@ class Coordinator:
             after=self._source.head,
             cursor_key=cursor.key,
             cursor=cursor.row,
-            drains_from=self._ctx.drains_from,  # The next search drains the outbox.
+            drains_from=self._ctx.drains_from,
             deadline=min(save_at, defer_at) if was_halted else min(save_at, defer_at, self._scheduler.next_due()),
         )
         self._control.watch = watch
@@ -354,6 +354,8 @@ class Coordinator:
         if self._is_halted() and not was_halted:
             return
         yield from self._sleep(watch, is_watching=is_watching)
+        if watch.must_drain:  # The next search may not know of these entries yet.
+            yield from outbox.drain(self._ctx, self._hooks, 0)
         if is_watching and not self._workers.has_ended():
             self._feed.expect_events()  # The search also checks the cursor's row.
 

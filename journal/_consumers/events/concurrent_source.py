@@ -19,6 +19,8 @@ from recovery.source import WalkOptions, Work
 class ConcurrentSource(JournalSource):
     """Each event must get its `Work.fence` before it starts."""
 
+    _is_watched = True
+
     def __init__(self, ctx: requests.Context, hooks: Hooks, options: WalkOptions[Committed], consumer: str) -> None:
         super().__init__(ctx, hooks, options, ConsumerEffects(ctx, options.on_orphaned, consumer), consumer=consumer)
         self._retried = RetriedEffects(ctx, options.on_orphaned, consumer)

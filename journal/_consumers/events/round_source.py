@@ -16,6 +16,7 @@ from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import UnfinishedEffects
 from journal._consumers.progress import deferred, delays
 from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.repairs import resolutions
 from journal._core import requests
 from journal._format.tables import DEFERRED_EVENTS
@@ -40,6 +41,7 @@ class CursorSource(JournalSource):
     ) -> None:
         super().__init__(ctx, hooks, options, unfinished, consumer=cursor.name, fence=fence)
         self._cursor = cursor
+        self._is_watched = isinstance(cursor, OwnedCursor)  # `recover` returns instead of waiting for more.
 
     def _next_work(self) -> list[ConsumerWork]:
         """Return the next events, with a stop on each one whose `RetryAfter` hasn't ended."""

@@ -48,6 +48,8 @@ class JournalSource:
     """
 
     _scan: reading.Scan
+    _is_watched = False
+    """Whether a `Watch` follows each search, so that a search may miss the latest commits of other handles."""
 
     def __init__(
         self,
@@ -98,7 +100,8 @@ class JournalSource:
             reads.append(check)
         if self._recovery_deadline is not None:
             reads.append(polling.has_timers)
-        reader = yield from requests.Read(lambda store: _store.read_ahead(store, *reads))
+        origin = ctx.store.recent() if self._is_watched else ctx.store
+        reader = yield from requests.Read(lambda _: _store.read_ahead(origin, *reads))
         if self._recovery_deadline is not None and (yield from requests.Read(lambda _: polling.has_timers(reader))):
             yield from polling.fire_before_recovery(ctx, self._hooks, self._recovery_deadline)
             reader = ctx.store  # What was read ahead lacks the events of the timers.

@@ -314,6 +314,7 @@ DECLARE
     last_batch bigint;
     has_ended boolean;
     has_reservations boolean;
+    follows_witness boolean;
     first_head bigint;
     link bytea;
     s :schema.stage;
@@ -330,6 +331,7 @@ BEGIN
 
     LOCK :schema.writer_lock IN EXCLUSIVE MODE;
     state := :schema.checked_state(known);
+    follows_witness := state *= known;
     now := :schema.clock();
     SELECT (SELECT batch FROM :schema.receipts WHERE owner = b.owner ORDER BY batch DESC LIMIT 1),
         (SELECT ended_at IS NOT NULL FROM :schema.heartbeats WHERE owner = b.owner),
@@ -386,7 +388,15 @@ BEGIN
     result := :schema.pack_batch(b, first_head, statuses, result);
     state.changed_at := greatest(now, state.changed_at + 1);
     INSERT INTO :schema.receipts VALUES (state.changed_at, b.owner, b.number, result);
-    RETURN (:schema.pack_reply(state, result), true, nullif(state.head, first_head));
+    result := :schema.pack_reply(state, result);
+    -- Tell the client if it has missed no change, so that it can keep its copy. Enqueueing changes OUTBOX, but not the
+    -- state, so that table must be empty too.
+    IF follows_witness THEN
+        IF (SELECT key FROM :schema.map WHERE key >= E'\\x10' AND key < E'\\x11' ORDER BY key LIMIT 1) IS NULL THEN
+            result := set_byte(result, 0, x'96'::integer) || E'\\xc3'::bytea;  -- The list gets a sixth item, true.
+        END IF;
+    END IF;
+    RETURN (result, true, nullif(state.head, first_head));
 END $$;
 
 -- Make the commit of this transaction wake the listening consumers. The transaction must do nothing else.
