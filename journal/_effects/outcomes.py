@@ -63,9 +63,7 @@ def record_success(progress: Progress, started: State, value: Any) -> Steps[Stat
         if progress.following is not None:
             result = yield from intents.record_with(progress.following, write)
         if result is None:
-            if progress.companion is not None:
-                write.companion = progress.companion(outcome)
-            result = yield from write
+            result = yield from progress.commit_success(write)
     except Exception as error:  # noqa: BLE001 - chained
         return (yield from endings.after_failed_commit(progress, started, outcome, error))
     progress.open_intent = None

@@ -183,6 +183,7 @@ class Coordinator:
         """Call `intents`, and give the effects to a worker if there are any."""
         work = running.work
         if (yield from self._settler.plan(work)):
+            self._saver.plan_early_save(running.turn.position, work)
             try:
                 yield from self._workers.start(running.turn.position, running, self._settler.run(work))
             except RuntimeError as error:  # No thread could start.
@@ -195,8 +196,11 @@ class Coordinator:
         """Count the outcomes of an event that is no longer running, and end its turn."""
         yield from self._settler.count(running.work)
         if not self._has_failed:
+            self._cursor.adopt_early_save()
             yield from self._end_turn(running)
             self._saver.note_progress()
+            if not self._saver.has_changes():  # No save will follow that could log these outcomes.
+                yield from self._log_counts(has_moved=False)
 
     def _end_turn(self, running: RunningEvent) -> Steps[None]:
         """Tell the scheduler how an event has ended. Raise `CursorChangedError` if an action has interrupted it."""

@@ -1,7 +1,7 @@
 """What a walk saves, and when. One commit has the cursor, the changed rows of `deferred`, and the results of resends.
 
-Only the coordinator saves. If a worker wrote the row while the coordinator was checking it, the coordinator would
-mistake the difference for another process's change.
+The coordinator saves, except that the worker of a lone event saves the cursor with that event's last outcome. If the
+coordinator meets that row before it has adopted it, it follows it like the progress of a call of `recover`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 
 from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import EventScheduler
+from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.progress import deferred, failures
 from journal._consumers.progress.cursor_rows import SAVE_SECONDS
 from journal._consumers.progress.ownership import OwnedCursor
@@ -74,6 +75,16 @@ class Saver:
     def delete_leftovers(self, positions: Iterable[int]) -> None:
         """Delete some rows of `DEFERRED_EVENTS` with the next saves, unless their events are deferred by then."""
         self._leftovers += positions
+
+    def plan_early_save(self, position: int, work: ConsumerWork) -> None:
+        """Let an event's last success save the cursor, if nothing else would have to be saved with it."""
+        row = self._cursor.row
+        is_lone_event = position == self._scheduler.last_added and self._scheduler.is_first(position)
+        is_new_event = position > row.last_read
+        has_no_other_rows = row.waiting is None and row.last_read == row.cursor
+        last = work.effects[-1] if work.effects else None  # An iterator has no effects yet.
+        if is_lone_event and is_new_event and has_no_other_rows and isinstance(last, ConsumerEffect):
+            self._cursor.save_with_success(last.progress, position)
 
     def restore_crashes(self) -> Steps[None]:
         """Write `crashes` back to the cursor's row, if progress has cleared it there."""
@@ -135,7 +146,7 @@ class Saver:
 
     def _has_progressed(self) -> bool:
         scheduler, row = self._scheduler, self._cursor.row
-        if scheduler.changed_deferrals or self._results or scheduler.read_through > (row.read_through or 0):
+        if scheduler.changed_deferrals or self._results or scheduler.read_through > row.last_read:
             return True
         return scheduler.settled_through(row.cursor) > row.cursor
 

@@ -7,7 +7,6 @@ are then left out, and the delays that its providers have asked for are kept.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from itertools import islice
 
 from journal import _store
@@ -69,7 +68,7 @@ class RoundSource(CursorSource):
     def note_last(self, work: ConsumerWork) -> None:
         last = work.effects[-1]
         if isinstance(last, ConsumerEffect):
-            last.progress.companion = partial(self._cursor.save_with, work.committed.position)
+            self._cursor.save_with_success(last.progress, work.committed.position)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
         if not is_last:  # The consumer takes the last cursor from the result of the walk.

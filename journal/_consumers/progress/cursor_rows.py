@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from functools import partial
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from journal import _store
@@ -12,8 +14,10 @@ from journal._consumers.progress.deferred import Rows
 from journal._consumers.progress.failures import after_progress
 from journal._core.requests import Context, CursorChangedError, CursorLostError, Steps
 from journal._core.validation import check_optional_stream
-from journal._format.records import CursorRow, StoredEffectEvent
+from journal._effects.calls import Progress
+from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, cursor_key, read_row
+from journal.errors import CorruptRecordError
 
 SAVE_SECONDS: Final = 1.0
 """How often a long round saves its progress. Saving after each effect would double the number of commits."""
@@ -37,7 +41,7 @@ class CursorView(ABC):
         self._is_read_model = is_read_model
         self._restored_at: int | None = None  # as it was when the call took its position from the row
         self._save_at = 0.0
-        self._early_save: _store.Pending | None = None
+        self._early_save: _EarlySave | None = None
 
     @abstractmethod
     def create(self, position: int) -> Steps[None]:
@@ -84,37 +88,52 @@ class CursorView(ABC):
     def note_progress(self, position: int) -> Steps[None]:
         """Set the position, and save it from time to time."""
         self.position = position
-        result = self._early_save.result if self._early_save else None
-        saved = result.write.answer if isinstance(result, _store.Receipt) else None
-        if saved is not None and saved.cursor > self.row.cursor:
-            self.row = saved
+        self.adopt_early_save()
         # Clear a stored failure as soon as a retry gets past it. Until we save, `journal status` still shows the
         # failure, and an operator could skip an event that has already run.
         if self.row.failure or self._ctx.monotonic() >= self._save_at:
             yield from self.save()
             self._save_at = self._ctx.monotonic() + SAVE_SECONDS
 
-    def save_with(self, position: int, outcome: StoredEffectEvent) -> _store.Pending | None:
-        """Return a write that saves a position in the commit of its event's last outcome, instead of a later one.
+    def save_with_success(self, progress: Progress, position: int) -> None:
+        """Let the success of an event's last effect save the event's position too, instead of a later commit.
 
-        A remote store gets none, because the write's reads would delay the outcome.
+        That commit may be made by a worker, which must not change `row`. See `adopt_early_save`.
         """
-        if self._ctx.store.is_remote:
-            return None
         old = self.row
-        new = after_progress(self._ctx, old, position)
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
-            (state,) = reader.get(_store.index_keys(outcome))
-            is_recorded = state is not None and state.record == outcome
-            # An operator may have resolved the effect or moved the cursor while the effect ran. Saving now would pass
-            # an event whose outcome wasn't recorded, or undo the move. Leave both cases to the ordinary save.
-            if not is_recorded or self.read(reader) != old:
-                return _store.Write()
-            return replace(self._write(new), answer=new)
+        def commit(outcome: _store.Write) -> Steps[_store.Receipt | _store.Conflict]:
+            early_save = _EarlySave(old, after_progress(self._ctx, old, position))
+            self._early_save = early_save
+            result = yield from _store.Decision(partial(self._add_early_save, outcome, early_save))
+            early_save.is_stored = isinstance(result, _store.Receipt) and result.write.answer is early_save
+            return result
 
-        self._early_save = _store.Pending(_store.Decision(decide))
-        return self._early_save
+        progress.commit_success = commit
+
+    def _add_early_save(
+        self, outcome: _store.Write, early_save: _EarlySave, reader: _store.Reader, _: object
+    ) -> _store.Write:
+        """Return an outcome's write, with the cursor's row if that is safe. Otherwise the ordinary save decides."""
+        try:
+            is_unchanged = self.read(reader) == early_save.old
+        except CorruptRecordError:  # The outcome must be recorded anyway.
+            return outcome
+        # An operator may have moved the cursor while the effect ran, and saving now would undo the move. A failover may
+        # have lost the outcomes of earlier events, which the cursor must then not pass. If someone has resolved the
+        # effect instead, the outcome's own guard rejects the whole write.
+        if not is_unchanged or self._restored_at != self._ctx.store.restored_at:
+            return outcome
+        rows = [*outcome.rows, (self.key, _store.encode(early_save.new))]
+        return replace(outcome, rows=rows, answer=early_save)
+
+    def adopt_early_save(self, found: CursorRow | None = None) -> None:
+        """Make `row` the one that `save_with_success` has written, if its commit has returned or it was `found`."""
+        early_save = self._early_save
+        if early_save is None or early_save.old is not self.row:
+            return
+        if early_save.is_stored or early_save.new == found:
+            self.row = early_save.new
 
     def check_usable(self, row: CursorRow | None) -> CursorRow:
         """Return the stored row. Raise `ValueError` if there is none, or if it belongs to another kind of reader."""
@@ -156,3 +175,11 @@ class CursorView(ABC):
         adds_rows = any(value is not None for _, value in rows or ())
         space_class = _store.SpaceClass.NEW_WORK if adds_rows else _store.SpaceClass.CLEANUP
         return _store.Write(rows=[(self.key, _store.encode(row)), *(rows or ())], space_class=space_class)
+
+
+class _EarlySave(msgspec.Struct):
+    """A change of a cursor's row that shares the commit of an outcome."""
+
+    old: CursorRow
+    new: CursorRow
+    is_stored: bool = False

@@ -149,7 +149,9 @@ class OwnedCursor(CursorView):
 
     def check_unchanged(self, reader: _store.Reader) -> None:
         """Raise `CursorChangedError` if the row is not as this object left it."""
-        if self.read(reader) != self.row:
+        found = self.read(reader)
+        self.adopt_early_save(found)
+        if found != self.row:
             raise CursorChangedError
 
     def check_still_failing(self, reader: _store.Reader) -> None:

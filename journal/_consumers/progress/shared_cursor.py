@@ -12,7 +12,8 @@ from journal import _store
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.ownership import is_running
 from journal._core.requests import CursorChangedError, CursorLostError, Read, Steps
-from journal._format.records import CursorRow, StoredEffectEvent
+from journal._effects.calls import Progress
+from journal._format.records import CursorRow
 from journal._log.cursors import EFFECT_KINDS, RECOVER_KIND
 
 
@@ -40,9 +41,11 @@ class SharedCursor(CursorView):
             raise ValueError(f"cursor {self.name!r} belongs to all streams. Leave out stream=, or use a new name.")
         return True
 
-    def save_with(self, position: int, outcome: StoredEffectEvent) -> _store.Pending | None:
+    def save_with_success(self, progress: Progress, position: int) -> None:
         is_unowned = self.row.kind == RECOVER_KIND and not self.row.owner  # Otherwise `_save` has more to decide.
-        return super().save_with(position, outcome) if is_unowned else None
+        # A remote store keeps no copy of this row, and reading it would delay the outcome.
+        if is_unowned and not self._ctx.store.is_remote:
+            super().save_with_success(progress, position)
 
     def begin_retry(self) -> Steps[bool]:
         """Name this handle in the row, so that the next call can count its death. That keeps no other call out.
