@@ -19,6 +19,7 @@ from journal._codec.keys import check_name
 from journal._codec.payloads import Codec, TypeCodec
 from journal._codec.types import alternatives
 from journal._core.validation import check_bool, check_function, check_int, check_int64
+from journal._log.empty_loads import EmptyLoads
 from journal._log.schemas import Schema
 from journal._log.streams import Epoch
 from journal._log.tag_declarations import DeclaredTag, SeenTags, Tag, declare_tags
@@ -229,6 +230,7 @@ class Hooks:
         self.recorded_for_timers: int | None = None
         self.states = state_cache
         self.epochs: dict[str, Epoch] = {}
+        self.empty_loads = EmptyLoads()
         self._validate = validate
         self._authorize = authorize
         self._redact = redact

@@ -245,6 +245,10 @@ class StateLoader:
             return None
         return epoch, state
 
+    def is_unknown(self) -> bool:
+        """Return whether the handle has cached neither a state nor an epoch of the stream."""
+        return self._hooks.states.get(self._stream) is None and self._stream not in self._hooks.epochs
+
     def loaded(self, state: StreamState) -> Loaded[Any]:
         """Return a state as the result of `Journal.load`."""
         return Loaded(self.codec.load(state.json), Cursor(state.position if state.sequence else 0), state.sequence)

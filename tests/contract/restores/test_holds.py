@@ -1,6 +1,7 @@
 """After a restore, a stream that has lost something waits until it is released."""
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -856,3 +857,19 @@ def test_loss_that_is_confirmed_during_a_release_keeps_its_stream_held(
     races.before(release, "_excuse_late_timers", confirm)
 
     assert (service.release(), service.held) == (0, 1)
+
+
+@pytest.mark.parametrize("has_events", [False, True])
+@pytest.mark.parametrize("command, arguments", [(take, ["eve"]), (ask_if_taken, [None]), (cancel_booking, [])])
+def test_command_that_usually_loads_new_streams_is_refused_by_a_hold(
+    service: Service, has_events: bool, command: Callable[..., None], arguments: list[Any]
+) -> None:
+    if has_events:
+        service.j.append("seat-1", "ann", op_id="kept")
+    service.lose(lambda: service.j.append("seat-1", "bob", op_id="lost"))
+    for seat in ("seat-2", "seat-3", "seat-4", "seat-5"):
+        with suppress(Refused):
+            service.j.execute(command, seat, *arguments, key=seat)
+
+    with refused_by_hold("seat-1"):
+        service.j.execute(command, "seat-1", *arguments, key="new")

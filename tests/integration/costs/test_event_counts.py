@@ -103,6 +103,23 @@ def test_command_on_a_cached_stream_saves_the_round_trip_of_load(
             assert (counts.pop("trips"), counts.pop("commits")) == (trips, 1)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_command_that_keeps_creating_streams_stops_reading_them(
+    postgres_url: str, counts: Counter[str], is_async: bool
+) -> None:
+    with journal.open(postgres_url, state=COUNTER) as other, opened(postgres_url, is_async, state=COUNTER) as call:
+        other.append_across([("old", "1", 1), ("older", "1", 1)])
+
+        def trips_for(stream: str) -> int:
+            counts.clear()
+            call("execute", deposit, [stream], key=stream)
+            return counts["trips"]
+
+        assert [trips_for(stream) for stream in "abcdef"] == [2, 2, 2, 2, 1, 1]
+        assert [trips_for(stream) for stream in ("old", "older")] == [4, 2]
+        assert [trips_for(stream) for stream in "ghijk"] == [2, 2, 2, 2, 1]
+
+
 def test_command_reads_first_once_its_stream_has_another_writer(postgres_url: str, counts: Counter[str]) -> None:
     with journal.open(postgres_url, state=COUNTER) as j, journal.open(postgres_url) as other:
         j.execute(deposit, ["ann"], key="first")
