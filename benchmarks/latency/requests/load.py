@@ -5,9 +5,11 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from benchmarks.latency.requests import remote
 
 THREADS = 8
 CREATE_TABLE = "CREATE TABLE IF NOT EXISTS guests (number integer)"
@@ -89,12 +91,24 @@ def connect(location: str) -> Any:
 
 
 def run_round(
-    library: str, location: str, cases: Sequence[Case], server_cpu: Callable[[], float]
+    library: str, location: str, cases: Sequence[Case], server_cpu: Callable[[], float], remote_checkout: Path | None
 ) -> dict[Case, Result]:
-    """Start a library's service in an empty location, warm it up, and measure each case."""
+    """Start a library's service in an empty location, warm it up, and measure each case.
+
+    With a `remote_checkout`, the commands run in a second process, which imports the journal from there.
+    """
     cases = [Case("Warm-up", 4 * THREADS), *cases]
-    with serving(library, location) as (book, observer):
-        return {case: _measure(case, book, observer, server_cpu) for case in cases}
+    client_clocks: list[Callable[[], float]] = [time.process_time]
+
+    def client_cpu() -> float:
+        return sum(clock() for clock in client_clocks)
+
+    with ExitStack() as stack:
+        book, observer = stack.enter_context(serving(library, location))
+        if remote_checkout:
+            book, remote_cpu = stack.enter_context(remote.commands(remote_checkout, library, location, THREADS))
+            client_clocks.append(remote_cpu)
+        return {case: _measure(case, book, observer, client_cpu, server_cpu) for case in cases}
 
 
 @contextmanager
@@ -119,11 +133,17 @@ def serving(library: str, location: str) -> Iterator[tuple[Callable[[int], objec
             )
 
 
-def _measure(case: Case, book: Callable[[int], object], observer: Observer, server_cpu: Callable[[], float]) -> Result:
+def _measure(
+    case: Case,
+    book: Callable[[int], object],
+    observer: Observer,
+    client_cpu: Callable[[], float],
+    server_cpu: Callable[[], float],
+) -> Result:
     observer.effect_seconds = case.effect_seconds
     numbers = observer.new_requests(case.requests)
     server_before = server_cpu()
-    client_before = time.process_time()
+    client_before = client_cpu()
     started = time.perf_counter()
 
     def send(number: int) -> float:
@@ -143,6 +163,6 @@ def _measure(case: Case, book: Callable[[int], object], observer: Observer, serv
     seconds = max(time.perf_counter() - started, case.requests * case.interval_seconds)
 
     time.sleep(SETTLE_SECONDS)
-    client_seconds = time.process_time() - client_before
+    client_seconds = client_cpu() - client_before
     server_seconds = server_cpu() - server_before
     return Result(case.requests / seconds, latencies, client_seconds / case.requests, server_seconds / case.requests)

@@ -26,6 +26,10 @@ CASES = {
 }
 APART = CASES["fixed"]._replace(requests=40)
 """The load of the case `apart`, whose consumer and read model are in another process than its commands."""
+VARIED_CASES = ("single", "flat")
+"""The cases that also run with longer round trips, and with the commands in a second process."""
+TWO_PROCESSES = "PostgreSQL, two processes"
+DBOS_RATE_RATIO_MIN = 2
 PEERS = ("dbos", "eventsourcing")
 _ENDS = ("Until the effect starts", "Until the row")
 """The label of each field of `apart.Latencies`."""
@@ -33,7 +37,7 @@ _BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", measure.RATIO_COLUMN)
 
 
 class System(NamedTuple):
-    """`journal`, `baseline` or a peer, on one store."""
+    """`journal`, `baseline` or a peer, on one store. The name of the store includes the variant, if there is one."""
 
     name: str
     store: str
@@ -45,6 +49,18 @@ class Runner(NamedTuple):
     process: ProcessPoolExecutor
     checkout: Path
     place: Cluster | Path
+    relay_url: str = ""
+    """The address that reaches the server with longer round trips, if the system should use one."""
+
+    @contextmanager
+    def new_location(self) -> Iterator[str]:
+        """Provide an empty directory or database."""
+        with servers.new_location(self.place) as location:
+            if self.relay_url:
+                database = location.rpartition("/")[2]
+                yield self.relay_url.removesuffix("postgres") + database
+            else:
+                yield location
 
 
 Results = dict[System, list[Result]]
@@ -53,7 +69,7 @@ Results = dict[System, list[Result]]
 
 def run(options: measure.Options) -> None:
     """Measure the cases whose names match `--only`."""
-    cases = [case for name, case in CASES.items() if options.selects(name)]
+    cases = {name: case for name, case in CASES.items() if options.selects(name)}
     if not cases and not options.selects("apart"):
         return
     if options.baseline and not (options.baseline / "journal" / "contrib" / "_read_models").exists():
@@ -73,40 +89,62 @@ def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
         checkouts["baseline"] = options.baseline.resolve()
 
     with ExitStack() as stack:
-        places: dict[str, Cluster | Path] = {"LMDB": options.disk}
-        systems = [System(name, "LMDB") for name in checkouts]
+        runners = {}
+        for name, checkout in checkouts.items():
+            process = stack.enter_context(versions.new_process(checkout))
+            runners[System(name, "LMDB")] = Runner(process, checkout, options.disk)
         facts = [measure.flush_time(options.disk)]
+
         if servers.has_postgres() and measure.installed_version("psycopg-pool"):
             cluster = stack.enter_context(servers.primary(options.disk))
-            places["PostgreSQL"] = cluster
             facts.append(servers.round_trip_time(cluster.url))
-            systems += [System(name, "PostgreSQL") for name in checkouts]
             for peer in PEERS:
                 if version := measure.installed_version(peer):
-                    systems.append(System(peer, "PostgreSQL"))
+                    checkouts[peer] = CHECKOUT
                     facts.append(f"The version of {peer} is {version}.")
-        print("\nEach request runs a command, performs its effect and adds a row to a read model.", *facts)
+            direct = {}
+            for name, checkout in checkouts.items():
+                process = stack.enter_context(versions.new_process(checkout))
+                direct[name] = Runner(process, checkout, cluster)
+                runners[System(name, "PostgreSQL")] = direct[name]
 
-        runners = {}
-        for system in systems:
-            checkout = checkouts.get(system.name, CHECKOUT)
-            process = versions.new_process(checkout)
-            runners[system] = Runner(stack.enter_context(process), checkout, places[system.store])
+            for milliseconds in filter(None, options.round_trips_ms):
+                url = stack.enter_context(servers.distant(cluster, milliseconds))
+                facts.append(f"With {milliseconds:g} ms added: {servers.round_trip_time(url)}")
+                for name, runner in direct.items():
+                    runners[System(name, f"PostgreSQL, +{milliseconds:g} ms")] = runner._replace(relay_url=url)
+            for name, runner in direct.items():
+                if name != "dbos":  # Its caller does all the work, so there is nothing to leave to another process.
+                    runners[System(name, TWO_PROCESSES)] = runner
+
+        print("\nEach request runs a command, performs its effect and adds a row to a read model.", *facts)
         yield runners
 
 
-def _together(options: measure.Options, runners: dict[System, Runner], cases: list[Case]) -> None:
-    """Measure the cases in which one process runs the commands and the background work."""
+def _is_variant(system: System) -> bool:
+    return system.store not in {"LMDB", "PostgreSQL"}
+
+
+def _together(options: measure.Options, runners: dict[System, Runner], cases: dict[str, Case]) -> None:
+    """Measure the cases in which a request lasts until it has both its effect and its row."""
     if options.quick:
-        cases = [case._replace(requests=load.THREADS) for case in cases]
-    calls = {system: partial(_run_round, system, runner, cases) for system, runner in runners.items()}
+        cases = {name: case._replace(requests=load.THREADS) for name, case in cases.items()}
+    varied_cases = [case for name, case in cases.items() if name in VARIED_CASES]
+    calls = {}
+    for system, runner in runners.items():
+        own_cases = varied_cases if _is_variant(system) else list(cases.values())
+        if own_cases:
+            calls[system] = partial(_run_round, system, runner, own_cases)
     rounds = measure.in_rounds(calls, options.rounds)
 
     results: dict[Case, Results] = {}
-    for case in cases:
-        results[case] = {system: [each[case] for each in rounds[system]] for system in rounds}
+    for case in cases.values():
+        systems = [system for system in rounds if case in rounds[system][0]]
+        results[case] = {system: [each[case] for each in rounds[system]] for system in systems}
         _print_case(case, results[case])
     _print_peers(results)
+    if "single" in cases:
+        _print_targets(results[cases["single"]])
     if options.baseline:
         _print_baseline(results)
 
@@ -115,8 +153,9 @@ def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, 
     measure.progress(f"request: {system.name} on {system.store}")
     library = system.name if system.name in PEERS else "journal"
     server_cpu = partial(_server_cpu_seconds, runner.place)
-    with servers.new_location(runner.place) as location:
-        return runner.process.submit(load.run_round, library, location, cases, server_cpu).result()
+    remote_checkout = runner.checkout if system.store == TWO_PROCESSES else None
+    with runner.new_location() as location:
+        return runner.process.submit(load.run_round, library, location, cases, server_cpu, remote_checkout).result()
 
 
 def _server_cpu_seconds(place: Cluster | Path) -> float:
@@ -137,7 +176,7 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
     calls = {
         system: partial(_run_apart_round, system, runner, case)
         for system, runner in runners.items()
-        if system.name not in PEERS
+        if system.name not in PEERS and not _is_variant(system)
     }
     rounds = measure.in_rounds(calls, options.rounds)
 
@@ -167,7 +206,7 @@ def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
 
 def _run_apart_round(system: System, runner: Runner, case: Case) -> apart.Latencies:
     measure.progress(f"request: {system.name} on {system.store}, in two processes")
-    with servers.new_location(runner.place) as location:
+    with runner.new_location() as location:
         return runner.process.submit(apart.run_round, runner.checkout, location, case).result()
 
 
@@ -193,23 +232,54 @@ def _print_case(case: Case, results: Results) -> None:
     )
 
 
+def _pairs(results: Results, peer: str) -> Iterator[tuple[str, list[Result], list[Result]]]:
+    """Yield each store on which a peer can be compared, with the journal's rounds and the peer's."""
+    for (name, store), ours in results.items():
+        stays_in_one_process = peer == "dbos" and store == TWO_PROCESSES
+        other = System(peer, "PostgreSQL" if stays_in_one_process else store)
+        if name == "journal" and other in results:
+            yield store, ours, results[other]
+
+
 def _print_peers(results: dict[Case, Results]) -> None:
     rows = []
     for case, systems in results.items():
         if case.interval_seconds:
             continue
-        for system, rounds in systems.items():
-            if system.name in PEERS:
-                ours = systems[System("journal", system.store)]
-                rows.append([case.name, system.name, *measure.compare(_rates(ours), _rates(rounds))])
+        for peer in PEERS:
+            for store, ours, theirs in _pairs(systems, peer):
+                rows.append([case.name, store, peer, *measure.compare(_rates(ours), _rates(theirs))])
     if rows:
-        header = ["Case", "Compared with", "journal", "Other library", measure.RATIO_COLUMN]
-        measure.print_table("Throughput on PostgreSQL in requests per second. Higher is better.", header, rows)
+        header = ["Case", "Store", "Compared with", "journal", "Other library", measure.RATIO_COLUMN]
+        caption = "Throughput on PostgreSQL in requests per second. Higher is better. DBOS always runs in one process."
+        measure.print_table(caption, header, rows)
+
+
+def _median_latencies(rounds: list[Result]) -> list[float]:
+    return [median(each.latencies) for each in rounds]
+
+
+def _print_targets(results: Results) -> None:
+    rows = []
+    for store, ours, theirs in _pairs(results, "dbos"):
+        rates = measure.ratios(_rates(ours), _rates(theirs))
+        latencies = measure.ratios(_median_latencies(ours), _median_latencies(theirs))
+        rate_target = latency_target = ""
+        if store == "PostgreSQL":
+            is_fast = median(rates) >= DBOS_RATE_RATIO_MIN
+            rate_target = measure.verdict(f"At least {DBOS_RATE_RATIO_MIN}", is_met=is_fast)
+            latency_target = measure.verdict("Under 1", is_met=median(latencies) < 1)
+        rows.append(
+            [store, measure.spread(rates, ".2f"), rate_target, measure.spread(latencies, ".2f"), latency_target]
+        )
+    if rows:
+        header = ["Store", "Requests per second", "Target", "Median latency", "Target"]
+        measure.print_table("A lone request: the journal's figures divided by those of DBOS.", header, rows)
 
 
 def _milliseconds(case: Case, rounds: list[Result]) -> list[float]:
     if case.interval_seconds:
-        return [1000 * median(each.latencies) for each in rounds]
+        return [1000 * seconds for seconds in _median_latencies(rounds)]
     return [1000 / rate for rate in _rates(rounds)]
 
 

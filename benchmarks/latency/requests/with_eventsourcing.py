@@ -1,7 +1,7 @@
 """The request as an aggregate of `eventsourcing`, with one projection for the effect and one for the row."""
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 from uuid import NAMESPACE_URL, UUID, uuid5
 
@@ -38,6 +38,17 @@ class _GuestView(PostgresTrackingRecorder):
             cursor.execute("INSERT INTO guests VALUES (%s)", (number,), prepare=True)
 
 
+def _settings(location: str) -> dict[str, str]:
+    return settings(f"{location}?schema=public")
+
+
+@contextmanager
+def caller(location: str) -> Iterator[Callable[[int], object]]:
+    """Provide the command without the projections."""
+    with closing(_Bookings(_settings(location) | {"POSTGRES_POOL_SIZE": str(load.THREADS)})) as app:
+        yield app.book
+
+
 @contextmanager
 def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], object]]:
     """Run both projections, and provide the command."""
@@ -52,14 +63,13 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             self.view.add(event.number, tracking)
             observer.note_row(event.number)
 
-    env = settings(f"{location}?schema=public")
+    env = _settings(location)
     with ExitStack() as stack:
-        app = _Bookings(env | {"POSTGRES_POOL_SIZE": str(load.THREADS)})
-        stack.callback(app.close)
+        book = stack.enter_context(caller(location))
         for projection, view in ((Mails, PostgresTrackingRecorder), (Guests, _GuestView)):
             runner = ProjectionRunner(
                 application_class=_Bookings, projection_class=projection, view_class=view, env=env
             )
             stack.callback(runner.view.datastore.close)
             stack.enter_context(runner)
-        yield app.book
+        yield book
