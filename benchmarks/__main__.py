@@ -24,6 +24,7 @@ PARTS = {
     "latency.tenants": "latency.tenants",
     "latency.tail": "latency.tail",
     "throughput.events": "throughput.events.part",
+    "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
     "throughput.lock": "throughput.lock",
     "throughput.mirror": "throughput.mirror",

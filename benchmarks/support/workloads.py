@@ -62,7 +62,9 @@ def _rate(store: Store, call: Callable[[], object], expected: Callable[[], objec
     return calls / seconds
 
 
-def append(store: Store, samples: Sequence[Any], *, threads: int = 1, batch: int = 1) -> Round:
+def append(
+    store: Store, samples: Sequence[Any], *, threads: int = 1, batch: int = 1, seconds: float = ROUND_SECONDS
+) -> Round:
     """Append to as many streams as there are threads. No two threads use a stream at once."""
     numbers = itertools.count()
 
@@ -77,7 +79,7 @@ def append(store: Store, samples: Sequence[Any], *, threads: int = 1, batch: int
             streams.append((stream, stored))
 
         with ThreadPoolExecutor(threads) as pool:
-            rate = measure.throughput(pool, call, threads, ROUND_SECONDS)
+            rate = measure.throughput(pool, call, threads, seconds)
         for stream, stored in streams:
             check(store, store.read(stream), stored)
         return rate * batch

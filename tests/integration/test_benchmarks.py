@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -93,6 +94,20 @@ def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
 
     assert compared_rows(output, "One at a time", "LMDB") == {"journal"}
     assert compared_rows(output, "One at a time", "PostgreSQL") == {"journal", "dbos", "eventsourcing"}
+    assert compared_rows(output, "One at a time", "+2 ms") == {"journal", "dbos", "eventsourcing"}
+    assert compared_rows(output, "One at a time", "two processes") == {"journal", "eventsourcing"}
+    assert compared_rows(output, "A lone request", "At least 2: ") == {"PostgreSQL"}
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
+def test_slow_disk_delays_both_flushes_of_lmdb_and_the_one_of_sqlite(tmp_path: Path) -> None:
+    arguments = ["throughput.flush", "--quick", "--only", "append", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    *_, ours, theirs = output.strip("|\n").split("|")
+    assert (round(float(ours)), round(float(theirs))) == (2, 1)
 
 
 @pytest.mark.parametrize("system", [EQUAL_PEER, SHARING_PEER])
