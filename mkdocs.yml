@@ -112,6 +112,7 @@ nav:
       - operate/deploy.md
       - operate/go-live.md
       - operate/postgres.md
+      - operate/shard.md
       - operate/security.md
       - operate/monitor.md
       - operate/logs.md
