@@ -267,6 +267,7 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
     bank: Bank, halts: list[object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bank.save_every(0.001)
+    monkeypatch.setattr(OwnedCursor, "save_with_success", Stub(None))  # Ann's event must need a save of its own.
     first = bank.hold("ann charge")
     bank.append("ann charge")
     with bank.consumer():
