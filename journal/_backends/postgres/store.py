@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import threading
 import time
 import weakref
@@ -19,7 +20,7 @@ from journal._backends.postgres.decisions import Results, first_queries
 from journal._backends.postgres.format import to_literal, unpack
 from journal._backends.postgres.listener import Listener
 from journal._backends.postgres.reader import HEAD_QUERY, Query, QueryReader
-from journal._backends.postgres.recent import AGE_SECONDS_MAX, RecentReads, Send
+from journal._backends.postgres.recent import RecentReads, Send
 from journal._backends.postgres.schema import has_old_routines, open_schema, read_identity, read_move
 from journal._backends.postgres.session import MANAGE, READ, READ_UNCONFIRMED, ServerSession
 from journal._backends.postgres.shared_reads import SharedReads
@@ -165,7 +166,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
     def recent(self) -> Reader:
         # Only the first read-ahead may refresh the copy. The reads that depend on its results differ in each round, so
         # the copy would keep repeating them for nothing.
-        send = partial(self._recent.read_or_send, AGE_SECONDS_MAX, self._reads.read)
+        send = partial(self._recent.read_or_send, math.inf, self._reads.read)
         return _AheadReader(send, {}, send_ahead=self._recent.read)
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
