@@ -1,0 +1,242 @@
+"""Consumers whose handle has a copy of recent reads that never expires, while another handle changes the journal."""
+
+import contextlib
+import math
+import threading
+from collections.abc import Generator, Iterator
+from datetime import timedelta
+from functools import partial
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Journal
+from journal._log.cursors import cursor_key
+from journal._runtime.handle import import_postgres
+from journal._runtime.watcher import Watcher
+from journal._store import read_ahead
+from journal.admin import Admin
+from tests.contract.recovery.payroll import BY, Payroll
+from tests.support.network import Proxy
+from tests.support.postgres import connect, sql
+from tests.support.stubs import RecordingLogger
+from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
+from tests.support.timed_work import NEVER_SECONDS
+
+pytestmark = pytest.mark.postgres
+
+WORKERS = pytest.mark.parametrize("concurrency", [1, 4])
+
+
+@pytest.fixture(autouse=True)
+def endless_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(import_postgres("recent"), "AGE_SECONDS_MAX", math.inf)
+    monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", NEVER_SECONDS)
+    monkeypatch.setattr("journal._runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
+
+
+@pytest.fixture
+def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a handle learn of other handles' commits only through the requests that its consumers make."""
+    monkeypatch.setattr(Watcher, "_poll", lambda *_: None)
+
+
+@pytest.fixture
+def errors() -> list[BaseException]:
+    """Return the errors that the payroll's handle has passed to `on_error`."""
+    return []
+
+
+@pytest.fixture
+def payroll(postgres_url: str, errors: list[BaseException]) -> Iterator[Payroll]:
+    log = RecordingLogger()
+    with journal.open(postgres_url, logger=log, on_error=errors.append) as j:
+        yield Payroll(j, log)
+
+
+@pytest.fixture
+def other(postgres_url: str) -> Iterator[Journal]:
+    with journal.open(postgres_url) as j:
+        yield j
+
+
+def count_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[object]:
+    """Return a list that gets an item whenever a method is called."""
+    method = getattr(owner, name)
+    calls: list[object] = []
+
+    def counted(self: Any, *arguments: Any) -> Any:
+        calls.append(self)
+        return method(self, *arguments)
+
+    monkeypatch.setattr(owner, name, counted)
+    return calls
+
+
+@WORKERS
+@pytest.mark.parametrize("action", ["pause", "skip"])
+def test_event_from_the_copy_starts_no_effect_after_an_operators_action(
+    payroll: Payroll, other: Journal, concurrency: int, action: str
+) -> None:
+    planning = BlockingStub()
+
+    def intents(event: Committed) -> list[Intent]:
+        if event.op_id == "ann 2":
+            planning()
+        return list(payroll.intents(event))
+
+    with payroll.consumer(intents=intents, concurrency=concurrency):
+        payroll.add("ann 1")
+        payroll.wait_for("ann 1")
+        payroll.add("ann 2")
+        planning.wait_until_entered()
+        if action == "pause":
+            Admin(other).pause("wages", **BY)
+        else:
+            Admin(other).skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
+        planning.open()
+
+        if action == "pause":
+            with pytest.raises(TimeoutError):
+                other.wait_for_cursor("wages", payroll.positions["ann 2"], timeout=0.3)
+        else:
+            payroll.catch_up()
+
+    assert payroll.calls == ["ann 1"]
+
+
+@WORKERS
+@pytest.mark.usefixtures("no_polls")
+@pytest.mark.parametrize("takeover", ["save_cursor", "silence"])
+def test_own_event_after_a_takeover_starts_no_effect(
+    payroll: Payroll,
+    other: Journal,
+    postgres_url: str,
+    monkeypatch: pytest.MonkeyPatch,
+    concurrency: int,
+    takeover: str,
+) -> None:
+    is_standing_by = threading.Event()
+
+    def stand_by(*_: Any) -> Generator[Any, Any, bool]:
+        is_standing_by.set()
+        yield from ()
+        return False
+
+    with payroll.consumer(concurrency=concurrency), contextlib.ExitStack() as successor:
+        payroll.add("ann 1")
+        wait_until(lambda: other.cursor("wages") >= payroll.positions["ann 1"])
+        wait_until(lambda: payroll.j._handle.watcher._watches)
+        if takeover == "save_cursor":
+            other.save_cursor("wages", other.head())
+        else:
+            sql(postgres_url, "UPDATE header SET silent_after = '0'")
+            successor.enter_context(other.consumer("wages", intents=lambda _: []))
+            wait_until(lambda: other._handle.watcher._watches)
+        monkeypatch.setattr("journal._consumers.progress.ownership.OwnedCursor.claim", stand_by)
+
+        payroll.add("ann 2")
+        wait_until(lambda: is_standing_by.is_set() or len(payroll.calls) > 1)
+
+    assert payroll.calls == ["ann 1"]
+
+
+@WORKERS
+def test_foreign_and_enqueued_events_are_found(
+    payroll: Payroll, other: Journal, postgres_url: str, concurrency: int
+) -> None:
+    with payroll.consumer(concurrency=concurrency):
+        for number in range(2):  # The second foreign event is announced by a notice.
+            payroll.catch_up()
+            other.append("bob", {}, op_id=f"bob {number}")
+            wait_until(lambda: f"bob {number}" in payroll.paid)  # noqa: B023 - called at once
+        payroll.catch_up()
+        with connect(postgres_url) as connection:
+            other.enqueue(connection, "cat", {}, op_id="cat 1")
+        wait_until(lambda: "cat 1" in payroll.paid)
+
+    assert payroll.calls == ["bob 0", "bob 1", "cat 1"]
+
+
+def test_projection_drains_an_enqueued_event(payroll: Payroll, other: Journal, postgres_url: str) -> None:
+    applied: list[Committed] = []
+    with payroll.j.projection("report", apply=applied.extend, checkpoint=partial(last_position, applied)):
+        payroll.add("ann 1")
+        payroll.j.wait_for_cursor("report", payroll.positions["ann 1"])
+        with connect(postgres_url) as connection:
+            other.enqueue(connection, "cat", {}, op_id="cat 1")
+
+        wait_until(lambda: len(applied) == 2)
+
+
+@WORKERS
+@pytest.mark.usefixtures("no_polls", "no_timed_work")
+def test_enqueued_payment_beats_its_timer(
+    payroll: Payroll, other: Journal, postgres_url: str, concurrency: int
+) -> None:
+    with payroll.consumer(concurrency=concurrency):
+        payroll.j.schedule("order", {}, op_id="timeout", after=timedelta(0))
+        payroll.add("ann 1")
+        wait_until(lambda: other.cursor("wages") >= payroll.positions["ann 1"])
+        with connect(postgres_url) as connection:
+            other.enqueue(connection, "order", {}, op_id="payment")
+
+        payroll.j.fire_timers()
+        wait_until(lambda: len(payroll.paid) == 3)
+
+    assert payroll.paid == ["ann 1", "payment", "timeout"]
+
+
+def last_position(events: list[Committed]) -> int:
+    return events[-1].position if events else 0
+
+
+@pytest.mark.usefixtures("no_polls")
+def test_projection_accepts_the_checkpoint_of_its_successor(
+    payroll: Payroll, other: Journal, errors: list[BaseException]
+) -> None:
+    applied: list[Committed] = []
+    is_stalled = threading.Event()
+    has_taken_over = threading.Event()
+
+    def checkpoint() -> int:
+        if is_stalled.is_set() and not has_taken_over.is_set():  # Another process gets ahead of this handle.
+            BackgroundCall(take_over).result()
+        return last_position(applied)
+
+    def take_over() -> None:
+        other.append("bob", {}, op_id="bob 1")
+        applied.extend(other.read(after=last_position(applied)))
+        other.save_cursor("report", last_position(applied))
+        has_taken_over.set()
+
+    with payroll.j.projection("report", apply=applied.extend, checkpoint=checkpoint):
+        payroll.add("ann 1")
+        wait_until(lambda: other.cursor("report") >= payroll.positions["ann 1"])
+        wait_until(lambda: payroll.j._handle.watcher._watches)
+        is_stalled.set()
+        payroll.add("ann 2")
+        wait_for(has_taken_over)
+        wait_until(lambda: payroll.j._handle.watcher._watches)
+
+    assert [event.op_id for event in applied] == ["ann 1", "ann 2", "bob 1"]
+    assert errors == []
+
+
+def test_consumers_do_not_wait_for_each_others_timeouts_in_an_outage(
+    proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each of eight reads must reach the connection's queue, where its time limit runs, while the first one hangs."""
+    with journal.open(proxy.url, wait_timeout=1) as j:
+        queued = count_calls(monkeypatch, import_postgres("shared_reads").SharedReads, "read_with_reply")
+
+        def read_cursor(number: int) -> None:
+            read_ahead(j._store.recent(), lambda reader: reader.get([cursor_key(str(number))]))
+
+        with proxy.holding():
+            consumers = [BackgroundCall(partial(read_cursor, number)) for number in range(8)]
+            wait_until(lambda: len(queued) == 8 or any(each.is_done for each in consumers))
+            assert not any(each.is_done for each in consumers)
+        for consumer in consumers:
+            consumer.join()
