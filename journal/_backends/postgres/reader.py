@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from journal._backends.postgres import binary
@@ -53,7 +54,8 @@ class QueryReader:
     def get(self, keys: Sequence[bytes]) -> list[Row | None]:
         if not keys:
             return []
-        return in_key_order(keys, map(load_row, self.fetch(encode_query("get", keys=keys), map(key_range, keys))))
+        query = query_for_key(keys[0]) if len(keys) == 1 else encode_query("get", keys=keys)
+        return in_key_order(keys, map(load_row, self.fetch(query, map(key_range, keys))))
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
         return self._scan("scan", start, end, limit)
@@ -63,7 +65,7 @@ class QueryReader:
         return type(rows)(reversed(rows))
 
     def _scan(self, method: str, start: bytes, end: bytes, limit: int) -> list[Row]:
-        query = encode_query(method, low=start, high=end, count=limit)
+        query = _cached_query(method, low=start, high=end, count=limit)
         page: list[PackedRow] = self.fetch(query, [(start, end)])
         rows = map(load_row, page)
         if len(page) < limit and sum(len(value or body or b"") for _, _, value, _, _, body in page) < PAGE_BYTES_MAX:
@@ -108,7 +110,7 @@ class QueryReader:
             query = encode_query("operations", keys=may_skip, position=after, count=limit)
             page = self.fetch(query, [(STREAMS, prefix_end(STREAMS))])
         elif stream is None:
-            query = encode_query("events", position=after, count=limit)
+            query = _cached_query("events", position=after, count=limit)
             page, packed_epochs = self.fetch(query, [(table, prefix_end(table)) for table in (STREAMS, EPOCHS)])
             epochs = list(map(load_row, packed_epochs))
         else:
@@ -197,6 +199,15 @@ def encode_query(
     query.position = position
     query.limit = count
     return query
+
+
+_cached_query: Final = lru_cache(maxsize=256)(encode_query)
+"""Consumers repeat the same few queries, often several times in one round."""
+
+
+def query_for_key(key: bytes) -> Query:
+    """Return the query that reads one row."""
+    return _cached_query("get", keys=(key,))
 
 
 HEAD_QUERY: Final = encode_query("head")

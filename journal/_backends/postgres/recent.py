@@ -15,7 +15,6 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
 from typing import Any, Final
 from zlib import crc32
 
@@ -24,7 +23,7 @@ from msgspec.structs import replace
 
 from journal._backends.postgres.batch import DELETE, changes_of
 from journal._backends.postgres.format import PackedRow, pack_row, pack_rows, unpack
-from journal._backends.postgres.reader import Query, encode_query
+from journal._backends.postgres.reader import Query, encode_query, query_for_key
 from journal._backends.postgres.session import Reply, ServerSession, Version, Witness, split_results
 from journal._backends.postgres.shared_reads import SharedReads
 from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
@@ -87,7 +86,7 @@ class RecentReads:
     def guess_cursors(self) -> dict[bytes, Any]:
         """Return the last known result of reading each cursor, however old, for decisions that the server checks."""
         rows = self._copy.rows
-        return {_get_query(key): pack_rows([rows[key]]) for key in rows if key.startswith(CURSORS)}
+        return {query_for_key(key): pack_rows([rows[key]]) for key in rows if key.startswith(CURSORS)}
 
     def now(self) -> Moment:
         """Return the moment of a request that is about to be sent."""
@@ -338,8 +337,3 @@ def _events_of(receipt: Receipt) -> Iterable[tuple[int, _Event | None]]:
 def _has_no_epoch_row(write: Write, stream: bytes) -> bool:
     """Return whether a write's guards prove that a stream was never reset or compacted, so that it needs no epoch."""
     return write.guards.get(EPOCHS + stream) == 0
-
-
-@lru_cache(maxsize=4 * _KEYS_MAX)
-def _get_query(key: bytes) -> Query:
-    return encode_query("get", keys=[key])
