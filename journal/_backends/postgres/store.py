@@ -169,6 +169,9 @@ class PostgresStore(QueryReader, BatchReader, Store):
         send = partial(self._recent.read_or_send, math.inf, self._reads.read)
         return _AheadReader(send, {}, send_ahead=self._recent.read)
 
+    def may_be_last_writer(self) -> bool:
+        return self._writer.is_sending or self._writer.own_version == self.session.latest_version
+
     def owner_status(self, owner: int) -> OwnerStatus | None:
         asked_at = processes.uptime_ns()
         is_own = owner == self.owner

@@ -37,7 +37,7 @@ from journal._backends.postgres.levels import raise_level
 from journal._backends.postgres.listener import EVENT
 from journal._backends.postgres.owners import Heartbeat
 from journal._backends.postgres.recent import RecentReads
-from journal._backends.postgres.session import COMMIT, ServerSession, Witness
+from journal._backends.postgres.session import COMMIT, ServerSession, Version, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
 from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
 from journal._store import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
@@ -84,6 +84,8 @@ class Writer:
 
     Attributes:
         is_full: Set until records can be appended again.
+        is_sending: Whether a batch is waiting for its reply.
+        own_version: The version after the last batch that has directly followed its witness.
     """
 
     def __init__(self, session: ServerSession, heartbeat: Heartbeat, recent: RecentReads) -> None:
@@ -93,6 +95,8 @@ class Writer:
         self._heartbeat = heartbeat
         self._owner = heartbeat.owner
         self.is_full = False
+        self.is_sending = False
+        self.own_version: Version = (-1, -1)
         self._notices_resume_at = -math.inf
         self._number = 0
         self._unanswered = 0  # the number of a batch that may have been applied, or may still arrive
@@ -208,12 +212,17 @@ class Writer:
             sent = self._recent.now()
             self._unanswered = self._number
             try:
+                self.is_sending = True
                 reply = self._session.send(COMMIT, witness, request, seconds)
+                if reply.follows_witness:
+                    self.own_version = reply.version
             except BaseException as error:
                 self._recent.invalidate()  # The batch may have been applied.
                 if isinstance(error, StatementError) and _is_before_commit(error):
                     self._unanswered = earlier
                 raise
+            finally:
+                self.is_sending = False
             results = batch.results(reply.result)
             for entry, result in zip(entries, results, strict=True):
                 entry.pending.result = self._result(entry, result)
