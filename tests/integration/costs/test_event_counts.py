@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import itertools
+import math
 import operator
 import queue
 import sqlite3
@@ -20,6 +21,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
+from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
@@ -353,9 +355,10 @@ def test_backlog_costs_a_consumer_two_round_trips_for_each_event(postgres_url: s
 
 
 @pytest.mark.parametrize("stream", [None, "orders"])
-def test_event_costs_a_live_consumer_eight_round_trips(
-    postgres_url: str, counts: Counter[str], stream: str | None
+def test_event_costs_a_live_consumer_three_round_trips(
+    postgres_url: str, counts: Counter[str], stream: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(import_postgres("recent"), "AGE_SECONDS_MAX", math.inf)  # A slow machine would read again.
     trips: list[int] = []
 
     def append_instead_of_waiting(_watch: object) -> Iterator[Any]:
@@ -375,7 +378,7 @@ def test_event_costs_a_live_consumer_eight_round_trips(
             j.consume("receipts", intents=receipt, stream=stream)
         assert j.recover(intents=receipt).reused == 3
 
-    assert trips[1:] == [8, 8, 8]
+    assert trips[1:] == [3, 3, 3]
 
 
 def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgres_url: str) -> None:
