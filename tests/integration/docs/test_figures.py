@@ -60,12 +60,14 @@ def measured_version(path: Path) -> str:
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     results = (ROOT / "benchmarks/results").rglob("*.md")
     current = [path for path in results if "-rc" not in path.name]  # Older results are named after their version.
-    restore = ROOT / "benchmarks/results/scale/restore.md"  # Its section names its own version.
-    [version] = {measured_version(path) for path in current if path != restore}
-    introduction = read(PAGE).partition("\n#")[0]
+    introduction, _, sections = read(PAGE).partition("\n#")
 
-    assert version in introduction
-    assert f"With {measured_version(restore)}, we restored" in read(PAGE)
+    for path in current:
+        name = path.relative_to(ROOT).as_posix()
+        version = measured_version(path)
+        # Unless the introduction names this version, a paragraph has to name it together with the file.
+        attributions = [introduction, *(text for text in sections.split("\n\n") if name in text)]
+        assert any(version in NUMBER.findall(text) for text in attributions), f"{name} was measured with {version}"
 
 
 @pytest.mark.parametrize(
@@ -79,11 +81,26 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
         ("overview", "Equal work", (0, 1, 4, 5)),
         ("overview", "The cost of logging", (0, 3)),
         ("regressions/standby", "Single appends", (0, 1, 2, 3, 4)),
+        ("throughput/flush", "on a slow disk", (0, 1, 2, 3, 4, 5)),
         ("throughput/mirror", "of a mirror", (0, 1, 2, 3)),
     ],
 )
 def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
-    assert select(saved(part, caption), *columns) in quoted_tables()
+    rows = [row for row in saved(part, caption) if row[0] != "baseline"]  # The baseline is an earlier version.
+
+    assert select(rows, *columns) in quoted_tables()
+
+
+def test_ratios_for_a_lone_request_match() -> None:
+    throughputs = saved("latency/requests", "Throughput on PostgreSQL")
+    eventsourcing = [row[-1] for row in throughputs if (row[0], row[2]) == ("One at a time", "eventsourcing")]
+    dbos = select(saved("latency/requests", "A lone request"), 1, 3)
+    (one_process, latency), (longer_round_trips, _), (two_processes, latency_in_two) = dbos
+
+    assert quotes(PAGE, one_process, latency, eventsourcing[0])
+    assert quotes(PAGE, longer_round_trips, eventsourcing[1])
+    assert quotes(PAGE, two_processes, latency_in_two, eventsourcing[2])
+    assert quotes("docs/start/comparison.md", one_process, two_processes)
 
 
 @pytest.mark.parametrize(
