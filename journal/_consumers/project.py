@@ -129,7 +129,8 @@ class Projection(Consumer):
         reader = store.recent() if after == self._last_applied else store
         events = self._pager.read(reader, self._hooks.schema, self._cursor.stream, after)
         # Check the cursor after reading the checkpoint. Another process may have taken over in the meantime, and be
-        # applying the events after that same checkpoint. We would then both apply them.
+        # applying the events after that same checkpoint. We would then both apply them. A recent answer is enough,
+        # because a process only takes over from an owner that has been silent for seconds, or that has offered it.
         self._cursor.check(reader)
         return events
 

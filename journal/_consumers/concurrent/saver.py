@@ -82,7 +82,7 @@ class Saver:
         is_lone_event = position == self._scheduler.last_added and self._scheduler.is_first(position)
         is_new_event = position > row.last_read
         has_no_other_rows = row.waiting is None and row.last_read == row.cursor
-        last = work.effects[-1] if work.effects else None  # An iterator has no effects yet.
+        last = work.final_effect
         if is_lone_event and is_new_event and has_no_other_rows and isinstance(last, ConsumerEffect):
             self._cursor.save_with_success(last.progress, position)
 

@@ -66,7 +66,7 @@ class RoundSource(CursorSource):
     """Reads the events that the consumer has not passed, and advances the cursor."""
 
     def note_last(self, work: ConsumerWork) -> None:
-        last = work.effects[-1]
+        last = work.final_effect
         if isinstance(last, ConsumerEffect):
             self._cursor.save_with_success(last.progress, work.committed.position)
 
