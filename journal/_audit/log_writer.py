@@ -32,7 +32,7 @@ from journal._format.records import (
 )
 from journal._log.metadata import decode_metadata, trace_ids
 from journal._log.streams import shown_name
-from journal._store import Receipt, Write
+from journal._storage import Receipt, Write
 from journal._support.imports import import_late
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 

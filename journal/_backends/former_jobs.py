@@ -11,7 +11,7 @@ from typing import Final
 
 from journal._format.records import FORMAT_VERSION
 from journal._format.tables import RESERVED_TABLES
-from journal._store import Reader
+from journal._storage import Reader
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 
 FOUND: Final = "one that was used by App, which this version no longer has"

@@ -13,7 +13,7 @@ from typing import Any, NoReturn, TypeVar, cast
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._backends.rewrites import Rewrites, read_plan
 from journal._format.records import LogRecord, OperationRecord
 from journal._format.tables import index_changes, tag_rows
@@ -35,7 +35,7 @@ def _atomic(method: _Method) -> _Method:
     return cast("_Method", locked)
 
 
-class MemoryStore(_store.Store):
+class MemoryStore(_storage.Store):
     """Implements `Store` and `Maintenance`, which document the methods."""
 
     location = ":memory:"
@@ -60,34 +60,34 @@ class MemoryStore(_store.Store):
         return len(self._log)
 
     @_atomic
-    def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[_storage.Row | None]:
         return [self._row(key) if key in self._rows else None for key in keys]
 
-    def peek(self, key: bytes) -> _store.Row | None:
+    def peek(self, key: bytes) -> _storage.Row | None:
         return self.get([key])[0]
 
     @_atomic
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
         first = bisect.bisect_left(self._sorted_keys, start)
         rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
-        return _store.LastPage(rows) if len(rows) < limit else rows
+        return _storage.LastPage(rows) if len(rows) < limit else rows
 
     @_atomic
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
         stop = bisect.bisect_left(self._sorted_keys, end)
         return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
 
     @_atomic
-    def read_log(self, after: int, limit: int) -> list[_store.Row]:
-        return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
+    def read_log(self, after: int, limit: int) -> list[_storage.Row]:
+        return [_storage.Row(b"", *entry) for entry in islice(self._records(after), limit)]
 
     @_atomic
-    def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
+    def locate(self, ranges: Sequence[_storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
         return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
 
     @_atomic
-    def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
-        return [_store.Row(b"", *next(self._records(position - 1))) for position in positions]
+    def read_records(self, positions: Sequence[int]) -> list[_storage.Row]:
+        return [_storage.Row(b"", *next(self._records(position - 1))) for position in positions]
 
     def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
         for index in range(after, len(self._log)):
@@ -97,23 +97,23 @@ class MemoryStore(_store.Store):
     @_atomic
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False, may_skip: tuple[bytes, ...] = ()
-    ) -> _store.OperationPage:
+    ) -> _storage.OperationPage:
         positions = self._operations.get(stream, [])
         first = bisect.bisect_right(positions, after)
         page = positions[first : first + limit]
-        operations = [_store.operation_json(position, self._log[position - 1]) for position in page]
-        return _store.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
+        operations = [_storage.operation_json(position, self._log[position - 1]) for position in page]
+        return _storage.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
 
     @_atomic
-    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _store.OperationPage:
+    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _storage.OperationPage:
         rows = self.scan_back(start, end, limit) if backwards else self.scan(start, end, limit)
         positions = [int.from_bytes(row.key[-8:]) for row in rows]
         operations = [
-            _store.operation_json(position, record)
+            _storage.operation_json(position, record)
             for position in sorted(positions)
             if isinstance(record := self._log[position - 1], OperationRecord)
         ]
-        return _store.OperationPage(operations, positions[-1] if rows else 0, len(rows) < limit)
+        return _storage.OperationPage(operations, positions[-1] if rows else 0, len(rows) < limit)
 
     @_atomic
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
@@ -121,20 +121,20 @@ class MemoryStore(_store.Store):
         count = bisect.bisect_right(positions, through) - skip
         return positions[count - 1] if count > 0 else 0
 
-    def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
+    def commit(self, take: Callable[[], Sequence[_storage.Pending]], deadline: float) -> None:
         cache: dict[Any, Any] = {}
         for pending in take():
             request = pending.request
             try:
-                write = request.decide(self, cache) if isinstance(request, _store.Decision) else request
+                write = request.decide(self, cache) if isinstance(request, _storage.Decision) else request
             except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
                 pending.result = error
             else:
                 pending.result = self._apply(write)
 
     @_atomic
-    def _apply(self, write: _store.Write) -> _store.Receipt | _store.Conflict:
-        conflict = _store.Conflict.of(write, self.get(list(write.guards)))
+    def _apply(self, write: _storage.Write) -> _storage.Receipt | _storage.Conflict:
+        conflict = _storage.Conflict.of(write, self.get(list(write.guards)))
         if conflict.failed(write.guards):
             return conflict
         first = len(self._log) + 1
@@ -149,7 +149,7 @@ class MemoryStore(_store.Store):
                 self._put(key, position, b"")
         if write.rewrites:
             self._rewrite(write.rewrites)
-        return _store.Receipt(write, first, sequences)
+        return _storage.Receipt(write, first, sequences)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
         plan = read_plan(self, rewrites, len(self._log))
@@ -170,7 +170,7 @@ class MemoryStore(_store.Store):
         for record in records:
             self._log.append(record)
             if isinstance(record, OperationRecord):
-                _, last = self._rows.get(_store.STREAMS + record.stream.encode(), (0, None))
+                _, last = self._rows.get(_storage.STREAMS + record.stream.encode(), (0, None))
                 counts[record.stream] += 1
                 sequences.append(int.from_bytes(last or b"") + counts[record.stream])
                 self._log[-1] = msgspec.structs.replace(record, sequence=sequences[-1])
@@ -183,12 +183,12 @@ class MemoryStore(_store.Store):
                 self._put(key, row[0], row[1] or None)
         return sequences
 
-    def _row(self, key: bytes) -> _store.Row:
+    def _row(self, key: bytes) -> _storage.Row:
         position, value = self._rows[key]
         return (
-            _store.Row(key, position, self._log[position - 1])
+            _storage.Row(key, position, self._log[position - 1])
             if value is None
-            else _store.Row(key, position, None, value)
+            else _storage.Row(key, position, None, value)
         )
 
     def _put(self, key: bytes, position: int, value: bytes | None = None) -> None:
@@ -200,16 +200,16 @@ class MemoryStore(_store.Store):
         if self._rows.pop(key, None):
             del self._sorted_keys[bisect.bisect_left(self._sorted_keys, key)]
 
-    def owner_status(self, owner: int) -> _store.OwnerStatus | None:
-        return _store.OwnerStatus(os.getpid()) if owner == self.owner else None
+    def owner_status(self, owner: int) -> _storage.OwnerStatus | None:
+        return _storage.OwnerStatus(os.getpid()) if owner == self.owner else None
 
     def close(self, *, linger: bool = False) -> None:
-        self.closed_reason = _store.CLOSED
+        self.closed_reason = _storage.CLOSED
 
     @_atomic
     def count(self, prefix: bytes) -> int:
         keys = self._sorted_keys
-        return bisect.bisect_left(keys, _store.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
+        return bisect.bisect_left(keys, _storage.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
 
     def sizes(self) -> tuple[int, int, int]:
         return 0, 0, 0
@@ -218,10 +218,10 @@ class MemoryStore(_store.Store):
     def verify(self) -> Iterator[Finding]:
         log = dict(self._records(0))
         actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
-        current = log.keys() - {_store.superseded(*entry) for entry in log.items()}
-        expected = {(key, position) for position in current for key in _store.index_keys(log[position])}
+        current = log.keys() - {_storage.superseded(*entry) for entry in log.items()}
+        expected = {(key, position) for position in current for key in _storage.index_keys(log[position])}
         return (
-            Finding(_store.INDEX_TABLES[key[:1]], position, "the index does not match the log")
+            Finding(_storage.INDEX_TABLES[key[:1]], position, "the index does not match the log")
             for key, position in sorted(expected ^ actual)
         )
 

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._format.records import LogRecord, PrunedRecord
-from journal._store import Reader, index_keys
+from journal._storage import Reader, index_keys
 
 Rewrites = Sequence[tuple[int, LogRecord]]
 

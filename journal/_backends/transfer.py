@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from journal._backends.verify import INCOMPLETE, PAGE_ROWS, LogItem
 from journal._format.records import Header, MoveRow
-from journal._store import (
+from journal._storage import (
     DATA_TABLES,
     INDEX_TABLES,
     META,

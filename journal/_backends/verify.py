@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key, key_text
 from journal._format import records
 from journal._format.chain import first_link, follows
@@ -54,20 +54,20 @@ _POSITIONS: Final = range(1 << 56)
 """The positions that fit into a log key of LMDB."""
 _TIMES: Final = range(-(1 << 63), 1 << 63)
 """The times that fit into a column of PostgreSQL."""
-_TAG_VALUE_KEY_BYTES: Final = len(TAG_VALUES) + _store.DIGEST_BYTES
+_TAG_VALUE_KEY_BYTES: Final = len(TAG_VALUES) + _storage.DIGEST_BYTES
 _ROW_TYPES: Final[dict[bytes, Any]] = {
-    _store.MIRROR_KEY: records.MirrorRow,
-    _store.MOVE_KEY: records.MoveRow,
-    _store.RESTORED_KEY: records.RestoredRow,
-    _store.LOG_SECRET_KEY: bytes,
-    _store.LOGGED_CONTENTS: str,
-    _store.LOGGED_EFFECTS: records.LoggedEffectRow,
-    _store.CURSORS: records.CursorRow,
-    _store.CURSOR_ACTIONS: records.ActionRow,
-    _store.SNAPSHOTS: records.SnapshotRow,
+    _storage.MIRROR_KEY: records.MirrorRow,
+    _storage.MOVE_KEY: records.MoveRow,
+    _storage.RESTORED_KEY: records.RestoredRow,
+    _storage.LOG_SECRET_KEY: bytes,
+    _storage.LOGGED_CONTENTS: str,
+    _storage.LOGGED_EFFECTS: records.LoggedEffectRow,
+    _storage.CURSORS: records.CursorRow,
+    _storage.CURSOR_ACTIONS: records.ActionRow,
+    _storage.SNAPSHOTS: records.SnapshotRow,
     HOLDS: records.HoldRow,
     LOST_WORK: records.LostRow,
-    _store.DELETIONS: records.DeletionRow,
+    _storage.DELETIONS: records.DeletionRow,
     FAILED_EVENTS: records.FailedRow,
     TAG_COMPLETE: records.RequiredTags,
     TAG_MARKS: records.TagMarkRow,
@@ -76,7 +76,7 @@ _ROW_TYPES: Final[dict[bytes, Any]] = {
     TIMER_LISTS: list[records.TimerRow],
 }
 """The type of a row's value, by its key, by its table, or by one of `_ROW_PREFIXES`."""
-_ROW_PREFIXES: Final = (_store.LOGGED_EFFECTS, HOLDS, LOST_WORK, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
+_ROW_PREFIXES: Final = (_storage.LOGGED_EFFECTS, HOLDS, LOST_WORK, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
 
 
 class Verifier(ABC):
@@ -126,7 +126,7 @@ class Verifier(ABC):
             yield INCOMPLETE
 
     def _is_incomplete(self) -> bool:
-        (content,) = self.contents([_store.MOVE_KEY])
+        (content,) = self.contents([_storage.MOVE_KEY])
         return bool(content) and msgspec.msgpack.decode(content[8:], type=records.MoveRow).state == "incoming"
 
     def _check_log(self) -> Iterator[Finding]:
@@ -153,16 +153,18 @@ class Verifier(ABC):
             link, last = stored, position
 
             # Unlike `index_changes`, this counts a key twice if a record took it without superseding its holder.
-            previous = _store.superseded(position, record)
+            previous = _storage.superseded(position, record)
             if previous in live:  # Its rows have not been added yet.
                 del live[previous]
             elif previous > 0 and (old := self.record_at(previous)):
-                self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in _store.index_keys(old)])
-            live[position] = _store.index_keys(record)
+                self.balance -= sum([hash(key + _storage.pack_u64(previous)) for key in _storage.index_keys(old)])
+            live[position] = _storage.index_keys(record)
             if kind in STREAM_RECORDS:
                 key, value = stream_row(record)
-                streams[key] = _store.pack_u64(position) + value
-        self.balance += sum([hash(key + _store.pack_u64(position)) for position, keys in live.items() for key in keys])
+                streams[key] = _storage.pack_u64(position) + value
+        self.balance += sum(
+            [hash(key + _storage.pack_u64(position)) for position, keys in live.items() for key in keys]
+        )
         for (key, expected), content in zip(streams.items(), self.contents(list(streams)), strict=True):
             if content[:8] <= expected[:8]:  # otherwise a later page accounts for the row
                 self.balance += hash(key + expected)
@@ -173,7 +175,7 @@ class Verifier(ABC):
         kind = type(record)
         if kind is records.OperationRecord:
             if record.payload:
-                if _store.digest(record.payload + record.metadata) != record.payload_hash:
+                if _storage.digest(record.payload + record.metadata) != record.payload_hash:
                     return "its payload does not match its hash"
             elif not records.is_erased(record):
                 self._dropped[record.stream] = position
@@ -199,7 +201,7 @@ def record_problem(position: int, record: records.LogRecord) -> str | None:
     return None
 
 
-def row_problem(row: _store.Row) -> str | None:
+def row_problem(row: _storage.Row) -> str | None:
     """Return why one of the stores could not hold a row or its readers could not decode it, or else `None`."""
     key = row.key
     if len(key) > _ROW_KEY_BYTES_MAX or row.position not in _POSITIONS:
@@ -217,7 +219,7 @@ def row_problem(row: _store.Row) -> str | None:
     return None
 
 
-def _is_waiting_row(row: _store.Row) -> bool:
+def _is_waiting_row(row: _storage.Row) -> bool:
     """Return whether a row's key has one of the three kinds, a cursor's name, and the position of an earlier event."""
     name = row.key[len(FAILED_EVENTS) : -8]
     has_name = len(name) > 1 and name[0] == len(name) - 1
@@ -225,7 +227,7 @@ def _is_waiting_row(row: _store.Row) -> bool:
     return has_kind and has_name and 0 < int.from_bytes(row.key[-8:]) <= row.position
 
 
-def _is_tag_value_row(row: _store.Row) -> bool:
+def _is_tag_value_row(row: _storage.Row) -> bool:
     """Return whether a row can be that of a tag's value, or of one of its events, which precedes the row."""
     suffix = row.key[_TAG_VALUE_KEY_BYTES:]
     if not suffix:

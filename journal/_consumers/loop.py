@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store, errors
+from journal import _storage, errors
 from journal._consumers.control import Control
 from journal._consumers.progress import failures, handover
 from journal._consumers.progress.lag import has_unread
@@ -205,12 +205,12 @@ class Consumer(ABC):
             if not self.control.is_stopping():
                 yield from waiting.wait_or_drain(self._ctx, self._hooks, watch)
 
-    def _head_if_idle(self, seen: int, store: _store.Store) -> int | None:
+    def _head_if_idle(self, seen: int, store: _storage.Store) -> int | None:
         """Check the cursor. Return the head, or `None` if there is an event after `seen`."""
         cursor = self._cursor
         reader = store.recent()
         event_reads = reading.Scan(reader, cursor.stream, seen).reads_of_first()
-        reader = _store.read_ahead(reader, cursor.check, reading.head, *event_reads)
+        reader = _storage.read_ahead(reader, cursor.check, reading.head, *event_reads)
         cursor.check(reader)
         # Read the head before searching for events. Otherwise a writer could append between the search and this read,
         # and the caller could move the cursor past an event that it has never seen.

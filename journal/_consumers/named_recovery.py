@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers import recover as numbered
 from journal._consumers.events.source import log_line
 from journal._consumers.loop import RESTART, RETRY_DEFAULT, Restart, sleep
@@ -32,7 +32,7 @@ from recovery.source import WalkOptions
 
 _SLEEP_SECONDS_MIN: Final = 0.05
 """Each sleep uses up some of `max_sleep`, so that the call ends even if `retry_at` is always in the past."""
-_HISTORY_TABLES: Final = (_store.CURSORS, CURSOR_ACTIONS, _store.EFFECTS, _store.OPEN, _store.PRUNED)
+_HISTORY_TABLES: Final = (_storage.CURSORS, CURSOR_ACTIONS, _storage.EFFECTS, _storage.OPEN, _storage.PRUNED)
 
 
 def recover(
@@ -66,9 +66,9 @@ def recover(
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
 
 
-def _has_history(reader: _store.Reader) -> bool:
+def _has_history(reader: _storage.Reader) -> bool:
     """Return whether the journal shows any cursor or effect, so that other code may have handled its events."""
-    return any(reader.scan(table, _store.prefix_end(table), 1) for table in _HISTORY_TABLES)
+    return any(reader.scan(table, _storage.prefix_end(table), 1) for table in _HISTORY_TABLES)
 
 
 class _Recovery(EffectRounds):
@@ -157,7 +157,7 @@ class _Recovery(EffectRounds):
         yield log_line(Settled(self._cursor.position, stop, stream=self._cursor.stream), self._cursor.name)
         return stop
 
-    def _next_event(self, reader: _store.Reader) -> Committed | None:
+    def _next_event(self, reader: _storage.Reader) -> Committed | None:
         stream = self._cursor.stream
         resends = resolutions.readable_envelopes(reader, stream, sorted(self.actions.index.queued))
         after = surviving_cursor(reader, self._cursor.position, reader.head())
@@ -188,7 +188,7 @@ class _Recovery(EffectRounds):
             yield from self._cursor.leave_retry()
         return ending
 
-    def _check_no_new_action(self, reader: _store.Reader) -> None:
+    def _check_no_new_action(self, reader: _storage.Reader) -> None:
         """Raise `CursorChangedError` if an action was stored since `_load` read them.
 
         Another call may have finished this retry between our reads of the actions and of the cursor. The row would look

@@ -11,7 +11,7 @@ from itertools import chain, islice
 from sys import maxsize
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import RoundAbortedError
 from journal._log.metadata import IMPORTED
 from journal._log.pacing import Pace, grown
@@ -44,9 +44,9 @@ class Pager:
         self._failed = range(0)  # the same for the last page that failed
 
     def _size(self) -> int:
-        return _store.PAGE_RECORDS if self._failed else self._pace.size
+        return _storage.PAGE_RECORDS if self._failed else self._pace.size
 
-    def read(self, reader: _store.Reader, schema: Schema, stream: str | None, after: int) -> list[Committed]:
+    def read(self, reader: _storage.Reader, schema: Schema, stream: str | None, after: int) -> list[Committed]:
         """Check a cursor, and return whole commits of up to `Pace.size` events in all, or else one larger commit.
 
         Within a page that has failed, return one commit, which finds the cause.
@@ -65,7 +65,7 @@ class Pager:
         """Yield the result of `read` in pages of up to `PAGE_RECORDS` events or one commit, until it is too old."""
         pace = self._pace
         while pace.count < len(events) and (not pace.count or pace.is_fresh()):
-            page = events[pace.count : _page_end(events, pace.count, _store.PAGE_RECORDS)]
+            page = events[pace.count : _page_end(events, pace.count, _storage.PAGE_RECORDS)]
             pace.count += len(page)
             self._current = range(after, page[-1].position)
             after = page[-1].position
@@ -88,7 +88,9 @@ class Pager:
             self._failed = range(0)
 
 
-def _read_commits(reader: _store.Reader, scan: Scan, schema: Schema, stream: str | None, after: int) -> list[Committed]:
+def _read_commits(
+    reader: _storage.Reader, scan: Scan, schema: Schema, stream: str | None, after: int
+) -> list[Committed]:
     """Return the events of the next commits. Raise only if the first commit has an event that cannot be read."""
     events: list[Committed] = []
     pages = scan.pages(schema, maxsize)
@@ -99,7 +101,7 @@ def _read_commits(reader: _store.Reader, scan: Scan, schema: Schema, stream: str
                 return complete
             if len(events) > _COMMIT_EVENTS_MAX:
                 break
-            scan.size = min(grown(max(len(page), _store.PAGE_RECORDS)), _COMMIT_EVENTS_MAX + 1 - len(events))
+            scan.size = min(grown(max(len(page), _storage.PAGE_RECORDS)), _COMMIT_EVENTS_MAX + 1 - len(events))
     except (CorruptRecordError, InvalidOperationError):
         with contextlib.suppress(CorruptRecordError):
             # The empty prefix covers all streams. This scan only finds the commit of the unreadable event.

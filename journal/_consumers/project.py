@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import encode_key
 from journal._consumers.control import Control
 from journal._consumers.loop import Consumer
@@ -74,9 +74,9 @@ class Projection(Consumer):
             if not self._pager.has_more:
                 return
 
-    def _has_enqueued_events(self, store: _store.Store) -> bool:
-        read_entries = partial(outbox.first_page, start=_store.HELD)
-        (entries,) = _store.read_together(store.recent(), read_entries)
+    def _has_enqueued_events(self, store: _storage.Store) -> bool:
+        read_entries = partial(outbox.first_page, start=_storage.HELD)
+        (entries,) = _storage.read_together(store.recent(), read_entries)
         return bool(entries)
 
     def _with_lease(self, steps: Steps[T]) -> Steps[T]:
@@ -123,7 +123,7 @@ class Projection(Consumer):
                 if was_emptied or self.control.is_stopping():
                     break
 
-    def _read_events(self, after: int, store: _store.Store) -> list[Committed]:
+    def _read_events(self, after: int, store: _storage.Store) -> list[Committed]:
         # Another process that has taken over may have moved the checkpoint past the head that we have last seen.
         # Comparing the two would look like an invalid cursor, so only our own checkpoint may meet an older head.
         reader = store.recent() if after == self._last_applied else store

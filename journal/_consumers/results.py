@@ -14,7 +14,7 @@ from journal._effects.calls import load_result
 from journal._effects.reading import read_late_events
 from journal._effects.steps import step_row_keys
 from journal._format.records import ACCEPTED, VIA_RESOLVE
-from journal._store import Reader, read_restored
+from journal._storage import Reader, read_restored
 from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 
 _IS_STEP: Final = "this is the key of a step. To get its recorded result, call step() with the same key."

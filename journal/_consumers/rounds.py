@@ -8,7 +8,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import encode_key
 from journal._consumers import recover
 from journal._consumers.events.round_source import CursorSource, RoundSource
@@ -154,7 +154,7 @@ class EffectRounds:
         if failure is None or not failure.not_before or failure.position:  # The source checks one with a position.
             return None
 
-        def read_stop(reader: _store.Reader) -> Stop | None:
+        def read_stop(reader: _storage.Reader) -> Stop | None:
             event = reading.Scan(reader, cursor.row.stream, cursor.row.cursor).first()
             return None if event is None else delays.read_stop(reader, event, failure, self._ctx.now())
 
@@ -210,7 +210,7 @@ class EffectRounds:
             key = yield from Read(partial(self._find_unfinished, position), is_long=True)
         result = replace(due, action="ran" if has_run else "failed", at=self._ctx.now(), key=key)
 
-        def choose(reader: _store.Reader) -> cursor_actions.Change | None:
+        def choose(reader: _storage.Reader) -> cursor_actions.Change | None:
             last = self.actions.read_last(position, reader)
             row = self._cursor.read(reader)
             if row is not None and row.kind == RECOVER_KIND:  # See `SharedCursor.begin_retry`.
@@ -222,7 +222,7 @@ class EffectRounds:
         yield from cursor_actions.commit(name, choose, restored_at, {name: self.actions.index})
         return RESTART
 
-    def _find_unfinished(self, position: int, reader: _store.Reader) -> bytes | None:
+    def _find_unfinished(self, position: int, reader: _storage.Reader) -> bytes | None:
         keys = self._retried.read(self._cursor.stream, position, reader.head(), reader).get(position, [])
         return resolutions.find_unfinished(reader, self._cursor.name, position, keys)
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from journal._core.requests import Context
 from journal._format.records import HoldSubject
 from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS
-from journal._store import STREAMS, Reader, decode_row, digest, encode, prefix_end, read_restored
+from journal._storage import STREAMS, Reader, decode_row, digest, encode, prefix_end, read_restored
 from journal._support.marks import HELD_BY_RESTORE, add_mark
 from journal.errors import JournalBusyError
 

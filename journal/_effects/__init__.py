@@ -3,7 +3,7 @@
 This package does no I/O of its own. Its generators yield requests, which `journal._runtime` performs.
 
 An effect's state is its last record, a `StoredEffectEvent` in the log. Each record links to the one before it, so the
-records of a key form its history. These index tables of `journal._store` point to the records:
+records of a key form its history. These index tables of `journal._storage` point to the records:
 
     OPEN                the last record of each key whose intent has no outcome (intent or released)
     EFFECTS             the last record of every other key (accepted, uncertain, failed or cleared)

@@ -22,7 +22,7 @@ from journal._format.records import (
     Phase,
     StoredEffectEvent,
 )
-from journal._store import (
+from journal._storage import (
     OPEN,
     Decision,
     Reader,

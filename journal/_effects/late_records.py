@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import Context, Steps
 from journal._effects import tombstones
 from journal._effects.ledger import advance, is_handled, phase_of, read_state, row_keys
@@ -36,7 +36,7 @@ def commit_unsent(ctx: Context, encoded_key: bytes) -> Steps[None]:
             mark_sent(ctx, unsent)
 
 
-def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
+def commit_decision(ctx: Context, unsent: Unsent) -> _storage.Decision:
     """Return the decision that commits a record which `postpone` queued.
 
     If the intent is still open, the record ends it. If a failover lost the intent of a successful run, both are
@@ -44,8 +44,8 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
     """
     intent, ending = unsent
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
-        write = _store.Write(space_class=_store.SpaceClass.OUTCOME)
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
+        write = _storage.Write(space_class=_storage.SpaceClass.OUTCOME)
         # The background retry and a call for the same key can both submit this record. After the first commit, the call
         # may record a new intent with identical fields, and a second commit would end that running attempt.
         if id(unsent) in ctx.unsent:
@@ -55,22 +55,22 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                 write = _after_pruning(reader, ending) or write
             else:
                 if state is not None and state.record == intent:
-                    write = advance(state, [replace(ending, previous=state.position)], _store.SpaceClass.OUTCOME)
+                    write = advance(state, [replace(ending, previous=state.position)], _storage.SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
                     # A failover lost the intent, and perhaps its event. Without a record, the effect would run again.
                     # The step that made the request may be lost too, so a later call may have another one.
                     first = replace(intent, previous=state.position if state else 0, event_position=0, request=None)
                     last = replace(ending, previous=PRECEDING, event_position=0, request=None)
-                    write = advance(state, [first, last], _store.SpaceClass.OUTCOME)
+                    write = advance(state, [first, last], _storage.SpaceClass.OUTCOME)
                 elif _is_unreported(reader, state, unsent):
                     write.records = [_as_late(ending)]
         write.answer = unsent
         return write
 
-    return _store.Decision(decide)
+    return _storage.Decision(decide)
 
 
-def _is_unreported(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None, unsent: Unsent) -> bool:
+def _is_unreported(reader: _storage.Reader, state: _storage.Row[StoredEffectEvent] | None, unsent: Unsent) -> bool:
     """Return whether a record tells how an attempt has ended, and the history lacks it."""
     intent, ending = unsent
     entries = [row.record for row in read_events(reader, state)] if state else []
@@ -78,14 +78,14 @@ def _is_unreported(reader: _store.Reader, state: _store.Row[StoredEffectEvent] |
     # Recording the withdrawal then would claim that this later attempt never ran.
     is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in entries)
     is_recorded = any(entry == replace(ending, previous=entry.previous) for entry in entries)
-    return is_outcome and not is_recorded and not any(reader.get(_store.index_keys(_as_late(ending))))
+    return is_outcome and not is_recorded and not any(reader.get(_storage.index_keys(_as_late(ending))))
 
 
 def _as_late(ending: StoredEffectEvent) -> StoredEffectEvent:
     return replace(ending, phase=LATE, previous=0, via=VIA_RUN, reason=ending.phase.label)
 
 
-def _after_pruning(reader: _store.Reader, ending: StoredEffectEvent) -> _store.Write | None:
+def _after_pruning(reader: _storage.Reader, ending: StoredEffectEvent) -> _storage.Write | None:
     """Return the write that gives a pruned effect a record again, if `ending` shows that it has happened twice."""
     (row,) = reader.get(row_keys(ending.key)[1:2])
     if row is None or ending.phase is not ACCEPTED or ending.guarantee is not AT_MOST_ONCE:
@@ -95,11 +95,11 @@ def _after_pruning(reader: _store.Reader, ending: StoredEffectEvent) -> _store.W
         return None
     write = tombstones.remove_key(row, ending.at)
     write.records = [tombstones.accepted_event(tombstone, ending.key), _as_late(ending)]
-    write.space_class = _store.SpaceClass.OUTCOME
+    write.space_class = _storage.SpaceClass.OUTCOME
     return write
 
 
-def _is_lost(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None, intent: StoredEffectEvent) -> bool:
+def _is_lost(reader: _storage.Reader, state: _storage.Row[StoredEffectEvent] | None, intent: StoredEffectEvent) -> bool:
     """Return whether `intent` is missing from the log, and the effect appears new or failed and so could run again."""
     if state is not None and is_handled(state.record):
         return False

@@ -11,16 +11,16 @@ from typing import Final, Literal
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key, keys_with_text
 from journal._codec.payloads import decode_json
 from journal._format import records
 from journal.errors import CorruptRecordError, EffectFailedError, EffectPrunedError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord
 
-State = _store.Row[records.StoredEffectEvent]
+State = _storage.Row[records.StoredEffectEvent]
 
-OUTCOME: Final = _store.SpaceClass.OUTCOME
+OUTCOME: Final = _storage.SpaceClass.OUTCOME
 """Lets the write that ends an attempt use the space that is kept for a full disk."""
 
 SETTLED: Final = (records.ACCEPTED, records.UNCERTAIN)
@@ -235,39 +235,39 @@ def accept(started: State, at: int, proof: bytes) -> records.StoredEffectEvent:
 def advance(
     state: State | None,
     entries: Sequence[records.StoredEffectEvent],
-    space_class: _store.SpaceClass = _store.SpaceClass.NEW_WORK,
-) -> _store.Write:
+    space_class: _storage.SpaceClass = _storage.SpaceClass.NEW_WORK,
+) -> _storage.Write:
     """Return a write that appends one effect's `entries`, and conflicts unless `state` is still its last record."""
     if state is None:
         closed, pruned, opened = row_keys(entries[0].key)
-        return _store.Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
-    keys = _store.index_keys(state.record)
-    return _store.Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
+        return _storage.Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
+    keys = _storage.index_keys(state.record)
+    return _storage.Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
 
 
-def conclude(state: State | None, entries: Sequence[records.StoredEffectEvent]) -> _store.Write:
+def conclude(state: State | None, entries: Sequence[records.StoredEffectEvent]) -> _storage.Write:
     """Act like `advance` for `entries` that end with an outcome, which may be a permanent failure."""
     return advance(state, entries, OUTCOME)
 
 
-def state_after(result: _store.Receipt | _store.Conflict) -> State | None:
+def state_after(result: _storage.Receipt | _storage.Conflict) -> State | None:
     """Return the state that a commit produced, or `None` if it conflicted or appended nothing."""
-    if isinstance(result, _store.Conflict) or not result.write.records:
+    if isinstance(result, _storage.Conflict) or not result.write.records:
         return None
     *earlier, last = result.write.records
     if not isinstance(last, records.StoredEffectEvent):
         raise InvalidTransitionError(f"the write of an effect ends with a {type(last).__name__}")
-    return _store.Row(b"", result.position + len(earlier), last)
+    return _storage.Row(b"", result.position + len(earlier), last)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     """Return an effect's row keys in the tables `(EFFECTS, PRUNED, OPEN)`. At most one of these rows exists."""
-    name = _store.shorten(encoded_key)
-    closed = _store.EFFECTS + name
-    return closed, _store.PRUNED + _store.digest(closed), _store.OPEN + name
+    name = _storage.shorten(encoded_key)
+    closed = _storage.EFFECTS + name
+    return closed, _storage.PRUNED + _storage.digest(closed), _storage.OPEN + name
 
 
-def read_state(reader: _store.Reader, encoded_key: bytes) -> State | None:
+def read_state(reader: _storage.Reader, encoded_key: bytes) -> State | None:
     """Read a key's state.
 
     Raises:
@@ -280,7 +280,7 @@ def read_state(reader: _store.Reader, encoded_key: bytes) -> State | None:
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> State | None:
+def pick_state(rows: Sequence[_storage.Row | None], encoded_key: bytes) -> State | None:
     """Return the row of an effect's last record, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.
@@ -293,13 +293,13 @@ def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> State |
 
 def phase_prefix(phase: records.Phase) -> bytes:
     """Return the prefix of the rows that list the open (`INTENT`), failed, uncertain or cleared effects."""
-    return _store.OPEN if phase is records.INTENT else _store.PHASES + bytes([phase])
+    return _storage.OPEN if phase is records.INTENT else _storage.PHASES + bytes([phase])
 
 
-def scan_phases(reader: _store.Reader, *phases: records.Phase) -> Iterator[State]:
+def scan_phases(reader: _storage.Reader, *phases: records.Phase) -> Iterator[State]:
     """Yield the states of all effects in the given phases, corrupt ones included."""
     for phase in phases:
-        yield from _store.scan_all(reader, phase_prefix(phase))
+        yield from _storage.scan_all(reader, phase_prefix(phase))
 
 
 def may_have_happened(entry: records.StoredEffectEvent) -> bool:
@@ -445,7 +445,7 @@ def event_of(row: State) -> EffectEvent:
     )
 
 
-def read_effect(reader: _store.Reader, encoded_key: bytes) -> State | None:
+def read_effect(reader: _storage.Reader, encoded_key: bytes) -> State | None:
     """Read an effect's state, or `None` if it is new or pruned."""
     closed, _, opened = reader.get(row_keys(encoded_key))
     return closed or opened
@@ -460,7 +460,7 @@ def is_open(state: State | None) -> bool:
 
 def idempotency_key(journal_id: str, encoded_key: bytes) -> str:
     """Return the value of `Attempt.idempotency_key` for an effect."""
-    return _store.digest(journal_id.encode() + encoded_key).hex()
+    return _storage.digest(journal_id.encode() + encoded_key).hex()
 
 
 def idempotency_keys(journal_id: str, text: str) -> list[str]:

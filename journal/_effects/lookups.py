@@ -42,7 +42,7 @@ from journal._format.records import (
     GiveUpCause,
     StoredEffectEvent,
 )
-from journal._store import (
+from journal._storage import (
     OwnerStatus,
     Row,
     Write,

@@ -24,7 +24,7 @@ from journal._format.records import (
     HANDLED,
     VIA_RUN,
 )
-from journal._store import (
+from journal._storage import (
     Conflict,
     Receipt,
     Row,

@@ -30,7 +30,7 @@ from journal._format.records import (
     FAILED,
     INTENT,
 )
-from journal._store import (
+from journal._storage import (
     EFFECTS,
     Conflict,
     OwnerStatus,

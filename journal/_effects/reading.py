@@ -12,7 +12,7 @@ from itertools import islice, takewhile
 from operator import attrgetter, itemgetter
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._core.rows import all_rows, get_all
 from journal._core.validation import check_limit
@@ -31,28 +31,28 @@ from journal._effects.ledger import (
 )
 from journal._format import records
 from journal._format.records import CLEARED, FAILED, UNCERTAIN, StoredEffectEvent
-from journal._store import Reader, Row
+from journal._storage import Reader, Row
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord
 
 # Read `OPEN` again at the end. Another process may retry a failed effect between the first two reads, which moves it
 # into `OPEN` after we have looked there. The effect would then be missing from the list.
-_UNFINISHED_TABLES: Final = (_store.OPEN, phase_prefix(FAILED), _store.OPEN)
+_UNFINISHED_TABLES: Final = (_storage.OPEN, phase_prefix(FAILED), _storage.OPEN)
 _TABLES_BY_PHASE: Final = {
-    None: (_store.OPEN, _store.EFFECTS, _store.OPEN),
-    "intent": (_store.OPEN,),
-    "accepted": (_store.EFFECTS,),
+    None: (_storage.OPEN, _storage.EFFECTS, _storage.OPEN),
+    "intent": (_storage.OPEN,),
+    "accepted": (_storage.EFFECTS,),
     "uncertain": (phase_prefix(UNCERTAIN),),
     "failed": (phase_prefix(FAILED),),
 }
 
 
-def record(reader: _store.Reader, key: Key) -> EffectRecord | None:
+def record(reader: _storage.Reader, key: Key) -> EffectRecord | None:
     """Return an effect's record, or `None` if the key is new."""
     return record_of(read_state(reader, encode_key(key)))
 
 
-def history(reader: _store.Reader, key: Key) -> list[EffectEvent]:
+def history(reader: _storage.Reader, key: Key) -> list[EffectEvent]:
     """Return an effect's records, oldest first."""
     encoded_key = encode_key(key)
     rows = read_current_events(reader, encoded_key, read_state) + read_late_events(reader, encoded_key)
@@ -60,10 +60,10 @@ def history(reader: _store.Reader, key: Key) -> list[EffectEvent]:
 
 
 def read_current_events(
-    reader: _store.Reader,
+    reader: _storage.Reader,
     encoded_key: bytes,
-    read: Callable[[_store.Reader, bytes], _store.Row[StoredEffectEvent] | None],
-) -> list[_store.Row[StoredEffectEvent]]:
+    read: Callable[[_storage.Reader, bytes], _storage.Row[StoredEffectEvent] | None],
+) -> list[_storage.Row[StoredEffectEvent]]:
     """Read an effect's records, newest first. `read` reads its state, like `read_state`."""
     while (state := read(reader, encoded_key)) is not None:
         try:
@@ -83,16 +83,20 @@ def read_effects(reader: Reader, encoded_keys: Sequence[bytes]) -> list[Row[reco
     return [rows[closed] or rows[opened] for closed, _, opened in wanted]
 
 
-def read_late_events(reader: _store.Reader, encoded_key: bytes | None = None) -> list[_store.Row[StoredEffectEvent]]:
+def read_late_events(
+    reader: _storage.Reader, encoded_key: bytes | None = None
+) -> list[_storage.Row[StoredEffectEvent]]:
     """Read the `late` records of one key, or of all keys."""
-    prefix = _store.LATE_OUTCOMES if encoded_key is None else _store.LATE_OUTCOMES + _store.digest(encoded_key)
+    prefix = _storage.LATE_OUTCOMES if encoded_key is None else _storage.LATE_OUTCOMES + _storage.digest(encoded_key)
     return all_rows(reader, prefix)
 
 
-def read_events(reader: _store.Reader, state: _store.Row[StoredEffectEvent]) -> list[_store.Row[StoredEffectEvent]]:
+def read_events(
+    reader: _storage.Reader, state: _storage.Row[StoredEffectEvent]
+) -> list[_storage.Row[StoredEffectEvent]]:
     """Read an effect's records, from the given one back to the first."""
     rows, key = [state], state.record.key
-    while position := _store.superseded(rows[-1].position, rows[-1].record):
+    while position := _storage.superseded(rows[-1].position, rows[-1].record):
         if not 0 < position < rows[-1].position:
             raise CorruptRecordError(rows[-1].position, "its link to the previous record is invalid", decode_key(key))
         (row,) = reader.read_log(position - 1, 1)
@@ -102,14 +106,14 @@ def read_events(reader: _store.Reader, state: _store.Row[StoredEffectEvent]) -> 
     return rows
 
 
-def had_permanent_failure(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> bool:
+def had_permanent_failure(reader: _storage.Reader, state: _storage.Row[StoredEffectEvent] | None) -> bool:
     """Return whether an effect is open, and has failed permanently since an attempt that may have happened."""
     reasons = _reasons_while_open(reader, state)
     return PERMANENT_FAILURE in reasons or UNCONFIRMED in reasons
 
 
 def last_permanent_failure(
-    reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None
+    reader: _storage.Reader, state: _storage.Row[StoredEffectEvent] | None
 ) -> StoredEffectEvent | None:
     """Return the last record of a `permanent` exception since the key was new, even if an operator has overruled it."""
     if state is None:
@@ -123,12 +127,12 @@ def last_permanent_failure(
     return None
 
 
-def has_lost_success(reader: _store.Reader, state: _store.Row[StoredEffectEvent]) -> bool:
+def has_lost_success(reader: _storage.Reader, state: _storage.Row[StoredEffectEvent]) -> bool:
     """Return whether an effect has been open since an attempt began to repeat its logged success."""
     return REPEATS_SUCCESS in _reasons_while_open(reader, state)
 
 
-def _reasons_while_open(reader: _store.Reader, state: _store.Row[StoredEffectEvent] | None) -> set[str | None]:
+def _reasons_while_open(reader: _storage.Reader, state: _storage.Row[StoredEffectEvent] | None) -> set[str | None]:
     if state is None:
         return set()
     open_rows = takewhile(is_open, read_events(reader, state))
@@ -136,7 +140,7 @@ def _reasons_while_open(reader: _store.Reader, state: _store.Row[StoredEffectEve
 
 
 def effect_pages(
-    reader: _store.Reader, phase: EffectPhase | None, prefix: Key | None, after: Key | None, limit: int | None
+    reader: _storage.Reader, phase: EffectPhase | None, prefix: Key | None, after: Key | None, limit: int | None
 ) -> Iterator[list[EffectRecord]]:
     """Iterate over pages of effects in key order."""
     if phase not in tuple(_TABLES_BY_PHASE):
@@ -146,24 +150,24 @@ def effect_pages(
     return _record_pages(pages, phase, check_limit(limit))
 
 
-def state_pages(reader: _store.Reader) -> Iterator[list[_store.Row[StoredEffectEvent]]]:
+def state_pages(reader: _storage.Reader) -> Iterator[list[_storage.Row[StoredEffectEvent]]]:
     """Iterate over pages of all effects' states in key order. Nothing is decoded, and corrupt rows are included."""
     return filter(None, _scan_effects(reader, _TABLES_BY_PHASE[None], b"", b""))
 
 
-def unfinished_pages(reader: _store.Reader, prefix: Key | None) -> Iterator[list[EffectRecord]]:
+def unfinished_pages(reader: _storage.Reader, prefix: Key | None) -> Iterator[list[EffectRecord]]:
     """Iterate over open and failed effects, except for handled failures and unwanted effects."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
     unfinished = (list(filter(_is_unfinished, page)) for page in pages)
     return _record_pages(unfinished, None, sys.maxsize)
 
 
-def _is_unfinished(row: _store.Row[StoredEffectEvent]) -> bool:
+def _is_unfinished(row: _storage.Row[StoredEffectEvent]) -> bool:
     return row.problem is not None or not row.record.is_finished_failure
 
 
 def _record_pages(
-    pages: Iterator[list[_store.Row[StoredEffectEvent]]], phase: EffectPhase | None, left: int
+    pages: Iterator[list[_storage.Row[StoredEffectEvent]]], phase: EffectPhase | None, left: int
 ) -> Iterator[list[EffectRecord]]:
     while left and (rows := next(pages, None)) is not None:
         found = (each for each in map(checked_record, rows) if each and phase in (None, each.phase))
@@ -172,7 +176,7 @@ def _record_pages(
             yield records
 
 
-def checked_record(row: _store.Row[StoredEffectEvent]) -> EffectRecord | None:
+def checked_record(row: _storage.Row[StoredEffectEvent]) -> EffectRecord | None:
     """Return the record for a scanned row. Raise `CorruptRecordError`, with the key if known, if it is corrupt."""
     if row.problem is not None:
         key = effect_key_of(row)
@@ -180,30 +184,30 @@ def checked_record(row: _store.Row[StoredEffectEvent]) -> EffectRecord | None:
     return record_of(row)
 
 
-def effect_key_of(row: _store.Row[StoredEffectEvent]) -> bytes:
+def effect_key_of(row: _storage.Row[StoredEffectEvent]) -> bytes:
     """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
     if row.problem is None:
         return row.record.key
-    name = row.key[2 if row.key.startswith(_store.PHASES) else 1 :]
-    return name if row.position and len(name) <= _store.NAME_BYTES_MAX else b""
+    name = row.key[2 if row.key.startswith(_storage.PHASES) else 1 :]
+    return name if row.position and len(name) <= _storage.NAME_BYTES_MAX else b""
 
 
 def _scan_effects(
-    reader: _store.Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
-) -> Iterator[list[_store.Row[StoredEffectEvent]]]:
+    reader: _storage.Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
+) -> Iterator[list[_storage.Row[StoredEffectEvent]]]:
     """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
-    start = max(prefix, after)[: _store.NAME_BYTES_MAX]
-    end = _store.prefix_end(prefix[: _store.NAME_BYTES_MAX]) if prefix else b"\xff" * (_store.NAME_BYTES_MAX + 1)
-    rows: dict[bytes, _store.Row[StoredEffectEvent]] = {}
+    start = max(prefix, after)[: _storage.NAME_BYTES_MAX]
+    end = _storage.prefix_end(prefix[: _storage.NAME_BYTES_MAX]) if prefix else b"\xff" * (_storage.NAME_BYTES_MAX + 1)
+    rows: dict[bytes, _storage.Row[StoredEffectEvent]] = {}
     while start < end:
         stop = end
         for table in tables:
-            if page := reader.scan(table + start, table + stop, _store.PAGE_RECORDS):
+            if page := reader.scan(table + start, table + stop, _storage.PAGE_RECORDS):
                 yield [row for row in page if not row.position]  # Their keys are unreliable, so they cannot be merged.
                 rows.update({row.key[len(table) :]: row for row in page if row.position})
                 stop = min(stop, page[-1].key[len(table) :] + b"\x00")
         # Shortened keys with a common start are not in order, so they are held back until all of them were read.
-        complete = end if stop == end else stop[: _store.NAME_BYTES_MAX]
+        complete = end if stop == end else stop[: _storage.NAME_BYTES_MAX]
         ready = sorted([(effect_key_of(row), row) for name, row in rows.items() if name < complete], key=itemgetter(0))
         yield [row for key, row in ready if not key or (key > after and has_prefix(key, prefix))]
         rows = {name: row for name, row in rows.items() if complete <= name < stop}

@@ -14,7 +14,7 @@ from journal._core.requests import Acquire, CallbackError, Context, Read, Run, S
 from journal._core.validation import check_function, describe_mistake
 from journal._effects.calls import load_result
 from journal._format.records import StepRecord
-from journal._store import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
+from journal._storage import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
 

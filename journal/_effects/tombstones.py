@@ -11,7 +11,7 @@ from journal._format.records import (
     PrunedRecord,
     StoredEffectEvent,
 )
-from journal._store import Row, Write, index_keys
+from journal._storage import Row, Write, index_keys
 
 
 def accepted_event(tombstone: PrunedRecord, encoded_key: bytes) -> StoredEffectEvent:

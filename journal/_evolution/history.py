@@ -7,12 +7,12 @@ from typing import Final, Literal
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.shapes import Shape
 from journal._evolution.shape_changes import have_same_fields
 from journal.errors import CorruptRecordError
 
-_PREFIX: Final = _store.META + b"shapes/"
+_PREFIX: Final = _storage.META + b"shapes/"
 _ROWS_PER_READ: Final = 4_096
 """More than a journal has types, so that one round trip reads them all."""
 _SHAPES_MAX: Final = 100
@@ -83,15 +83,15 @@ class ShapeHistory(msgspec.Struct, frozen=True):
 
     def row(self) -> tuple[bytes, bytes]:
         """Return the key and the value to store."""
-        return _PREFIX + _store.digest(_store.encode((self.use, self.name))), _store.encode(self)
+        return _PREFIX + _storage.digest(_storage.encode((self.use, self.name))), _storage.encode(self)
 
 
-def read_histories(reader: _store.Reader) -> list[ShapeHistory]:
+def read_histories(reader: _storage.Reader) -> list[ShapeHistory]:
     """Read all histories. A malformed one counts as missing, so it stops no release, and the next one replaces it."""
     histories = []
-    for row in _store.scan_range(reader, _PREFIX, _store.prefix_end(_PREFIX), _ROWS_PER_READ):
+    for row in _storage.scan_range(reader, _PREFIX, _storage.prefix_end(_PREFIX), _ROWS_PER_READ):
         try:
-            history = _store.decode_row(row, ShapeHistory)
+            history = _storage.decode_row(row, ShapeHistory)
         except (CorruptRecordError, RecursionError):  # The decoder recurses to skip an unknown field.
             continue
         if history.shapes and all(shape.is_well_formed() for shape in history.shapes):
@@ -99,12 +99,12 @@ def read_histories(reader: _store.Reader) -> list[ShapeHistory]:
     return histories
 
 
-def save_histories(changed: list[ShapeHistory], *, compared: list[ShapeHistory]) -> _store.Decision:
+def save_histories(changed: list[ShapeHistory], *, compared: list[ShapeHistory]) -> _storage.Decision:
     """Return the decision that saves histories. Its answer is false if another process has saved some meanwhile."""
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
         if read_histories(reader) != compared:
-            return _store.Write(answer=False)
-        return _store.Write(rows=[history.row() for history in changed], answer=True)
+            return _storage.Write(answer=False)
+        return _storage.Write(rows=[history.row() for history in changed], answer=True)
 
-    return _store.Decision(decide)
+    return _storage.Decision(decide)

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.payloads import TypeMismatchError, decode_json
 from journal._evolution import nameless_events
 from journal._evolution.changes import ChangedDefault, Comparison, Misreading
@@ -43,12 +43,12 @@ class _SearchTooLongError(Exception):
     """The journal has too many events or timers to prove that none of them has a type."""
 
 
-def review_types(store: _store.Store, schema: Schema) -> ShapeReview:
+def review_types(store: _storage.Store, schema: Schema) -> ShapeReview:
     """Compare types with their recorded shapes. Unless one has changed, this takes at most one round trip."""
     if not schema.shapes:
         return ShapeReview()
-    recorded, restore, head = _store.read_together(
-        store, read_histories, _store.read_restored, lambda reader: reader.head()
+    recorded, restore, head = _storage.read_together(
+        store, read_histories, _storage.read_restored, lambda reader: reader.head()
     )
     restore_id = "" if restore is None else restore.restore_id
 
@@ -64,7 +64,7 @@ def review_types(store: _store.Store, schema: Schema) -> ShapeReview:
     return review
 
 
-def _misread_nameless_events(reader: _store.Reader, schema: Schema, recorded: list[ShapeHistory]) -> list[Misreading]:
+def _misread_nameless_events(reader: _storage.Reader, schema: Schema, recorded: list[ShapeHistory]) -> list[Misreading]:
     """Report the first event of a former sole class that would be misread. Such events are usually the oldest."""
     soles = nameless_events.former_soles(schema, recorded)
     if not soles:
@@ -78,9 +78,9 @@ def _misread_nameless_events(reader: _store.Reader, schema: Schema, recorded: li
     return []
 
 
-def _may_affect_values(store: _store.Store, schema: Schema, misreading: Misreading, head: int) -> bool:
+def _may_affect_values(store: _storage.Store, schema: Schema, misreading: Misreading, head: int) -> bool:
     """Return false if no value of the type exists, so that a developer can still edit a new class freely."""
-    if outbox.first_page(store, _store.HELD):
+    if outbox.first_page(store, _storage.HELD):
         return True
     if not head:
         return False
@@ -95,7 +95,7 @@ def _may_affect_values(store: _store.Store, schema: Schema, misreading: Misreadi
         return True
 
 
-def _events(reader: _store.Reader, *, past_compacted: tuple[str, ...] = ()) -> Iterator[bytes]:
+def _events(reader: _storage.Reader, *, past_compacted: tuple[str, ...] = ()) -> Iterator[bytes]:
     scan = Scan(reader, None, 0, past_compacted=past_compacted)
     for _ in range(_SEARCH_PAGES_MAX):
         for envelope in scan.next_envelopes():
@@ -105,9 +105,9 @@ def _events(reader: _store.Reader, *, past_compacted: tuple[str, ...] = ()) -> I
     raise _SearchTooLongError
 
 
-def _events_of_timers(reader: _store.Reader) -> Iterator[bytes]:
+def _events_of_timers(reader: _storage.Reader) -> Iterator[bytes]:
     timers = scan_timers(reader)
-    for timer in islice(timers, _SEARCH_PAGES_MAX * _store.PAGE_RECORDS):
+    for timer in islice(timers, _SEARCH_PAGES_MAX * _storage.PAGE_RECORDS):
         if timer.state != "unreadable":
             yield timer.payload
     if next(timers, None) is not None:

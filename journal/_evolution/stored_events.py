@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.errors import format_path
 from journal._codec.fields import lacks_field
 from journal._codec.payloads import decode_json
@@ -39,7 +39,7 @@ def check_events(schema: Schema, changed_defaults: Collection[ChangedDefault] = 
     of_timers = _Findings("timer", schema, changed_defaults)
     timers = yield from Read(scan_timers)
     with contextlib.suppress(CorruptRecordError):  # The store reports it, and the events can still be checked.
-        while batch := (yield from Read(lambda _: list(islice(timers, _store.PAGE_RECORDS)), is_long=True)):
+        while batch := (yield from Read(lambda _: list(islice(timers, _storage.PAGE_RECORDS)), is_long=True)):
             of_timers.check(_envelope_of(timer) for timer in batch if timer.state != "unreadable")
 
     of_events = _Findings("event", schema, changed_defaults)

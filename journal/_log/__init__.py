@@ -1,6 +1,6 @@
 """Streams of events: appending them, reading them and computing their state.
 
-An event is an `OperationRecord` in the log. These index tables of `journal._store` follow from the log:
+An event is an `OperationRecord` in the log. These index tables of `journal._storage` follow from the log:
 
     IDENTITIES  each event, by stream, epoch and op_id
     STREAMS     the last sequence of each stream

@@ -14,7 +14,7 @@ from journal._format.records import OperationRecord, ReplicaRecord
 from journal._log.hooks import Hooks, StreamState, as_hook
 from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
 from journal._log.streams import Epoch, sequence_of
-from journal._store import (
+from journal._storage import (
     STREAMS,
     Conflict,
     Decision,

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import check_name
 from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_optional_stream
@@ -37,9 +37,9 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
         stream = cursor.stream
     row = wanted = CursorRow(check_int(cursor, "cursor"), check_optional_stream(stream), ctx.now())
 
-    def check(reader: _store.Reader) -> tuple[_store.Row | None, CursorRow | None, CursorRow]:
+    def check(reader: _storage.Reader) -> tuple[_storage.Row | None, CursorRow | None, CursorRow]:
         """Return the stored row, its content if that is intact, and the row to save."""
-        reader = _store.read_ahead(reader, *cursor_reads(wanted.stream), lambda each: each.get([key]))
+        reader = _storage.read_ahead(reader, *cursor_reads(wanted.stream), lambda each: each.get([key]))
         (found,) = reader.get([key])
         intact = _decode_if_intact(found)
         saved_stream = intact.stream if intact else None
@@ -50,29 +50,29 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
 
     old: CursorRow | None = None
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
         check_not_compacted(reader, row.stream, row.cursor)
         # An existing cursor may have to advance before a full journal can be compacted.
-        space_class = _store.SpaceClass.CLEANUP if stored else _store.SpaceClass.NEW_WORK
+        space_class = _storage.SpaceClass.CLEANUP if stored else _storage.SpaceClass.NEW_WORK
         saved = _replacement(reader, name, old, row) if old else row
-        return _store.Write(rows=[(key, _store.encode(saved))], space_class=space_class, restored_at=restored_at)
+        return _storage.Write(rows=[(key, _storage.encode(saved))], space_class=space_class, restored_at=restored_at)
 
     result = None
     # The write conflicts only if the server has failed over since `check`. The new server may have lost the
     # position, so check it again. Saving it regardless would hide from the reader that its events are gone.
-    while not isinstance(result, _store.Receipt):
+    while not isinstance(result, _storage.Receipt):
         restored_at = ctx.store.restored_at
         stored, old, row = yield from Read(check)
         if old and ctx.store.owner and _is_unchanged(old, row):  # A read-only handle goes on, and then raises.
             return
-        result = yield from _store.Decision(decide)
+        result = yield from _storage.Decision(decide)
     yield from _log_move(name, old, row.cursor)
 
 
-def _decode_if_intact(stored: _store.Row | None) -> CursorRow | None:
+def _decode_if_intact(stored: _storage.Row | None) -> CursorRow | None:
     """Decode a stored cursor. Return `None` if it is missing or corrupt, so that a corrupt one can be replaced."""
     with contextlib.suppress(CorruptRecordError):
-        return _store.decode_row(stored, CursorRow) if stored else None
+        return _storage.decode_row(stored, CursorRow) if stored else None
     return None
 
 
@@ -87,7 +87,7 @@ def _check_stream_change(name: str, saved_stream: str | None, new: CursorRow) ->
     )
 
 
-def _replacement(reader: _store.Reader, name: str, old: CursorRow, new: CursorRow) -> CursorRow:
+def _replacement(reader: _storage.Reader, name: str, old: CursorRow, new: CursorRow) -> CursorRow:
     """Return the row to save. A read model's cursor keeps its kind."""
     if old.kind is None:  # No consumer writes or watches it, so it is spared a round trip.
         return replace(new, revision=old.revision)
@@ -121,36 +121,36 @@ def _is_unchanged(old: CursorRow, new: CursorRow) -> bool:
     return old == CursorRow(new.cursor, new.stream, old.at, revision=old.revision)
 
 
-def read_cursor(reader: _store.Reader, name: str) -> Cursor:
+def read_cursor(reader: _storage.Reader, name: str) -> Cursor:
     """Read a saved cursor, or 0."""
     row = read_row(reader, name)
     return Cursor(0 if row is None else row.cursor)
 
 
-def read_row(reader: _store.Reader, name: str) -> CursorRow | None:
+def read_row(reader: _storage.Reader, name: str) -> CursorRow | None:
     """Read the row of a saved cursor, if it exists."""
-    return _store.read_value(reader, cursor_key(name), CursorRow)
+    return _storage.read_value(reader, cursor_key(name), CursorRow)
 
 
-def delete_cursor(name: str, check: Callable[[_store.Reader, str], None]) -> Steps[None]:
+def delete_cursor(name: str, check: Callable[[_storage.Reader, str], None]) -> Steps[None]:
     """Delete a saved cursor if it exists, unless `check` raises."""
     key = cursor_key(name)
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
         check(reader, name)
-        return _store.Write(rows=[(key, None)], space_class=_store.SpaceClass.CLEANUP)
+        return _storage.Write(rows=[(key, None)], space_class=_storage.SpaceClass.CLEANUP)
 
     stored = yield from Read(lambda reader: next(iter(reader.scan(key, key + b"\x00", 1)), None))  # even if corrupt
-    yield _store.Decision(decide)
+    yield _storage.Decision(decide)
     yield from _log_move(name, _decode_if_intact(stored), None)
 
 
 def cursor_key(name: str) -> bytes:
     """Validate a cursor's name and return the key of its row."""
-    return _store.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
+    return _storage.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
 
 
-def read_cursors(reader: _store.Reader) -> list[SavedCursor]:
+def read_cursors(reader: _storage.Reader) -> list[SavedCursor]:
     """Read all saved cursors, sorted by name."""
-    rows = [(row.key[1:], _store.decode_row(row, CursorRow)) for row in _store.scan_all(reader, _store.CURSORS)]
+    rows = [(row.key[1:], _storage.decode_row(row, CursorRow)) for row in _storage.scan_all(reader, _storage.CURSORS)]
     return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, row.at) for name, row in rows]

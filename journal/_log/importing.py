@@ -15,7 +15,7 @@ from journal._log.append import commit_operations, encode_operation
 from journal._log.hooks import Hooks
 from journal._log.metadata import encode_imported
 from journal._log.new_operation import NewOperation
-from journal._store import PAGE_BYTES_MAX, PAGE_RECORDS
+from journal._storage import PAGE_BYTES_MAX, PAGE_RECORDS
 from journal._support.marks import REFUSED_EVENT, TOO_MANY_TAG_VALUES, has_mark
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
 from journal._support.times import to_nanoseconds

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.depth import check_json_depth
 from journal._codec.encoding import encode_json
 from journal._codec.keys import check_name
@@ -32,10 +32,10 @@ _MALFORMED: Final = "the entry is malformed"
 """Also part of the format. Only `is_malformed` reads it."""
 
 
-def entry_of(row: _store.Row[None]) -> OutboxRow:
+def entry_of(row: _storage.Row[None]) -> OutboxRow:
     """Decode an entry. A malformed one gets a `reason`, and keeps only those of its names that are valid."""
     try:
-        entry = _store.decode_row(row, OutboxRow)
+        entry = _storage.decode_row(row, OutboxRow)
     except CorruptRecordError:
         if row.problem is not None:
             raise
@@ -46,7 +46,7 @@ def entry_of(row: _store.Row[None]) -> OutboxRow:
         _check_names(entry)
         check_time(entry.at, "at")
         _check_content(entry)
-        _check_reason(entry, is_refused=row.key.startswith(_store.REFUSED))
+        _check_reason(entry, is_refused=row.key.startswith(_storage.REFUSED))
     except (ValueError, ValueRejectedError) as error:
         return _as_malformed(entry, str(error))
     # A local journal does not read back the spaces around a payload, so its digest would not match.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from journal import _store
+from journal import _storage
 
 _FRESH_SECONDS: Final = 0.1
 """How long a reader should take for a large page. Meanwhile it misses erasures, and may block an event loop."""
@@ -24,7 +24,7 @@ class Pace:
     """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
-        self.size = _store.PAGE_RECORDS
+        self.size = _storage.PAGE_RECORDS
         self._monotonic = monotonic
         self._started_at = 0.0
         self.count = 0
@@ -42,7 +42,7 @@ class Pace:
         """Note that the reader has handled its events, and adjust `size`."""
         seconds = max(self._monotonic() - self._started_at, 1e-9)
         manageable = int(self.count * _FRESH_SECONDS / seconds)
-        self.size = max(_store.PAGE_RECORDS, min(manageable, grown(self.size)))
+        self.size = max(_storage.PAGE_RECORDS, min(manageable, grown(self.size)))
 
 
 def grown(size: int) -> int:

@@ -13,7 +13,7 @@ from journal._log.reading import envelopes
 from journal._log.restores import surviving_cursor
 from journal._log.snapshots import StateLoader
 from journal._log.streams import FIRST_EPOCH, Epoch, check_not_compacted, read_epoch
-from journal._store import Reader
+from journal._storage import Reader
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError, StateErasedError
 from journal.values import Loaded
 

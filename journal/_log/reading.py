@@ -14,7 +14,7 @@ from itertools import islice
 from operator import attrgetter, methodcaller
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._core.validation import check_int, check_optional_stream, check_stream
 from journal._format.records import PrunedRecord, is_erased
 from journal._log import streams as log_streams
@@ -28,17 +28,17 @@ _FIRST_EVENTS: Final = 8
 """The initial page size of `Scan.first` across all streams. It may have to pass erased or reset events."""
 
 
-def head(reader: _store.Reader) -> Cursor:
+def head(reader: _storage.Reader) -> Cursor:
     """Return the last position of the log."""
     return Cursor(reader.head())
 
 
-def streams(reader: _store.Reader) -> list[str]:
+def streams(reader: _storage.Reader) -> list[str]:
     """Return the sorted names of the streams."""
-    return [_stream_name(reader, row) for row in _store.scan_all(reader, _store.STREAMS)]
+    return [_stream_name(reader, row) for row in _storage.scan_all(reader, _storage.STREAMS)]
 
 
-def _stream_name(reader: _store.Reader, row: _store.Row[None]) -> str:
+def _stream_name(reader: _storage.Reader, row: _storage.Row[None]) -> str:
     name = row.key[1:].decode(errors="replace")
     # The name in a corrupt row is still right if there are events under it.
     is_too_long = len(name.encode()) > STREAM_BYTES_MAX
@@ -47,18 +47,18 @@ def _stream_name(reader: _store.Reader, row: _store.Row[None]) -> str:
     return name
 
 
-def sequence(reader: _store.Reader, stream: str) -> int:
+def sequence(reader: _storage.Reader, stream: str) -> int:
     """Return a stream's last sequence, or 0."""
     _, last = log_streams.read_stream(reader, check_stream(stream))
     return last
 
 
-def epoch(reader: _store.Reader, stream: str) -> int:
+def epoch(reader: _storage.Reader, stream: str) -> int:
     """Return the number of a stream's current epoch."""
     return log_streams.read_epoch(reader, check_stream(stream)).number
 
 
-def floor(reader: _store.Reader, stream: str | None) -> Cursor:
+def floor(reader: _storage.Reader, stream: str | None) -> Cursor:
     """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
     return Cursor(log_streams.read_floor(reader, check_optional_stream(stream)))
 
@@ -68,7 +68,7 @@ def check_range(stream: str | None, after: int) -> tuple[str | None, int]:
     return check_optional_stream(stream), check_int(after, "cursor")
 
 
-def unless_lost(reader: _store.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:
+def unless_lost(reader: _storage.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:
     """Yield pages, but raise `InvalidCursorError` if a failover has meanwhile lost the end of the previous one."""
     for page in pages:
         check_not_lost(reader, cursor, page[-1].position)
@@ -107,7 +107,7 @@ class Scan:
 
     def __init__(
         self,
-        reader: _store.Reader,
+        reader: _storage.Reader,
         stream: str | None,
         after: int,
         *,
@@ -126,9 +126,9 @@ class Scan:
         self._types = types
         self._skipped = types.skipped if types else ()
         self.size = size
-        self._epochs: list[_store.Row] | None = None  # the rows of `EPOCHS` that came with the last page
+        self._epochs: list[_storage.Row] | None = None  # the rows of `EPOCHS` that came with the last page
         self._reader = reader
-        self._can_batch = isinstance(reader, _store.BatchReader)
+        self._can_batch = isinstance(reader, _storage.BatchReader)
         self._first_epoch: log_streams.Epoch | None = None
         self._stream = stream
         self._after = after  # The next page starts after this position.
@@ -139,7 +139,7 @@ class Scan:
         """Act like `check_cursor`, and fetch the first page of `pages` in the same round trip."""
         if self._can_batch:
             reads = log_streams.cursor_reads(self._stream)
-            self._reader = _store.read_ahead(self._reader, *reads, self.next_read(limit))
+            self._reader = _storage.read_ahead(self._reader, *reads, self.next_read(limit))
         epoch = log_streams.check_cursor(
             self._reader, self._stream, self._after, may_be_compacted=bool(self._past_compacted)
         )
@@ -169,7 +169,7 @@ class Scan:
                 raise failure
 
     def decode(
-        self, schema: Schema, page: _store.OperationPage, classes: tuple[type, ...], *, backwards: bool
+        self, schema: Schema, page: _storage.OperationPage, classes: tuple[type, ...], *, backwards: bool
     ) -> Iterator[Committed]:
         """Yield the events that the reader sees in a page read elsewhere. Any outside `classes` may be left out."""
         self._epochs = page.epochs
@@ -191,7 +191,7 @@ class Scan:
             self._has_skipped = True
         return found
 
-    def reads_of_first(self) -> list[Callable[[_store.Reader], object]]:
+    def reads_of_first(self) -> list[Callable[[_storage.Reader], object]]:
         """Return the reads with which `first` starts, for `read_ahead`."""
         read_page = self.next_read(self._first_size())
         if self._stream is None:
@@ -204,30 +204,30 @@ class Scan:
     def remaining(self, through: int) -> Iterator[list[Committed]]:
         """Yield pages of envelopes until one reaches a position. Compacted events are left out, and are no error."""
         while not self.is_done and self._after < through:
-            if found := list(self._visible(self._read_page(_store.PAGE_RECORDS), None)):
+            if found := list(self._visible(self._read_page(_storage.PAGE_RECORDS), None)):
                 yield found
 
     def next_envelopes(self) -> Iterator[Committed]:
         """Read the store once, and yield the envelopes in that page. There may be none, although more follow."""
         after = self._after
         read_page = self._read_page if self._tag is None else self._read_complete_page
-        return self._visible(read_page(_store.PAGE_RECORDS), after)
+        return self._visible(read_page(_storage.PAGE_RECORDS), after)
 
     @property
     def position(self) -> int:
         """The position through which the store has been read."""
         return min(self._after, self._through)
 
-    def next_read(self, wanted: int) -> Callable[[_store.Reader], _store.OperationPage]:
+    def next_read(self, wanted: int) -> Callable[[_storage.Reader], _storage.OperationPage]:
         """Return the read of the next events. After skipping one, it is a whole page, as many more may follow."""
-        size = _store.PAGE_RECORDS if self._has_skipped else min(wanted, _store.PAGE_RECORDS)
+        size = _storage.PAGE_RECORDS if self._has_skipped else min(wanted, _storage.PAGE_RECORDS)
         return methodcaller("read_operations", self._stream, self._after, self.size or size, may_skip=self._skipped)
 
     def _read_ahead(self, wanted: int) -> None:
         """Fetch the next page of a named stream in one snapshot with the stream's epoch."""
         if self._stream is not None and self._can_batch:
             read_epoch = partial(log_streams.read_epoch, stream=self._stream)
-            self._reader = _store.read_ahead(self._reader, self.next_read(wanted), read_epoch)
+            self._reader = _storage.read_ahead(self._reader, self.next_read(wanted), read_epoch)
 
     def _skip_earlier_epochs(self, wanted: int) -> log_streams.Epoch:
         """Move to the current epoch of the named stream, and return it. A scan of all streams gets `FIRST_EPOCH`."""
@@ -244,7 +244,7 @@ class Scan:
         after = self._after
         read_last_dropped = partial(log_streams.read_last_dropped, stream=self._stream)
         if self._can_batch and self._stream is None:  # A named stream's epoch comes with each page anyway.
-            self._reader = _store.read_ahead(self._reader, self.next_read(wanted), read_last_dropped)
+            self._reader = _storage.read_ahead(self._reader, self.next_read(wanted), read_last_dropped)
         operations = self._read_page(wanted)
         # Check for compaction after reading the page, not before. Otherwise another process could compact
         # between the check and the read, and we would return a page with events silently missing.
@@ -273,7 +273,7 @@ class Scan:
         except CorruptRecordError as error:
             if error.position is None or error.position <= self._through:
                 raise
-            page = _store.OperationPage([], self._through, True)
+            page = _storage.OperationPage([], self._through, True)
         self._after, self.is_done = page.through, page.is_last or page.through >= self._through
         self._epochs = page.epochs
         if self._skipped or page.through > self._through:
@@ -339,7 +339,7 @@ class Scan:
 
 
 def envelopes(
-    reader: _store.Reader, stream: str, after: int, page_size: int = _store.PAGE_RECORDS
+    reader: _storage.Reader, stream: str, after: int, page_size: int = _storage.PAGE_RECORDS
 ) -> Iterator[Committed]:
     """Yield a stream's events of all epochs after a position. Their payloads are undecoded, or left out."""
     is_last = False
@@ -349,10 +349,10 @@ def envelopes(
         after, is_last = page.through, page.is_last
 
 
-def records_at(reader: _store.Reader, positions: Iterable[int]) -> Iterator[tuple[int, _store.Row]]:
+def records_at(reader: _storage.Reader, positions: Iterable[int]) -> Iterator[tuple[int, _storage.Row]]:
     """Yield each position in order, with its record or the pruned record that covers it. They are read in pages."""
     unread = sorted(set(positions))
     while unread:
         page = reader.read_records(unread)
-        yield from zip(unread, _store.checked(page), strict=False)
+        yield from zip(unread, _storage.checked(page), strict=False)
         unread = unread[len(page) :]

@@ -15,7 +15,7 @@ from journal._log.reading import Scan, check_range, unless_lost
 from journal._log.restores import check_not_lost
 from journal._log.schemas import Schema
 from journal._log.streams import check_in_log, check_not_compacted, read_epoch
-from journal._store import PAGE_RECORDS, Reader
+from journal._storage import PAGE_RECORDS, Reader
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed
 

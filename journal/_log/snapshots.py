@@ -21,7 +21,7 @@ from journal._log.folding import Folder, StateReplay
 from journal._log.hooks import Hooks, StreamState, as_hook
 from journal._log.schemas import decode_envelope
 from journal._log.streams import FIRST_EPOCH, Epoch, read_epoch, read_stream
-from journal._store import (
+from journal._storage import (
     AFTER_SNAPSHOT,
     PAGE_RECORDS,
     SNAPSHOTS,

@@ -12,7 +12,7 @@ from journal._core.validation import check_int
 from journal._format.records import EpochRecord, ResetRecord
 from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, floor_keys
 from journal._log.restores import check_not_lost
-from journal._store import (
+from journal._storage import (
     EPOCHS,
     STREAMS,
     Reader,

@@ -6,7 +6,7 @@ import math
 from functools import partial
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import Context, DeadlineError, Read, Steps, Watch, bounded
 from journal._format.records import GAP_END_MIN
 from journal._log import outbox, streams as log_streams
@@ -61,7 +61,7 @@ def wait_or_drain(ctx: Context, hooks: Hooks, watch: Watch) -> Steps[None]:
 
 def stream_key(stream: str | None) -> bytes:
     """Return the key of a `Watch` for the events of one stream, or of all streams."""
-    return ANY_EVENT if stream is None else _store.STREAMS + stream.encode()
+    return ANY_EVENT if stream is None else _storage.STREAMS + stream.encode()
 
 
 def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int, pace: Pace) -> Steps[list[Committed]]:
@@ -84,5 +84,5 @@ def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int, 
         seen = yield from Read(head)
 
 
-def _first_page(schema: Schema, stream: str | None, after: int, size: int, reader: _store.Reader) -> list[Committed]:
+def _first_page(schema: Schema, stream: str | None, after: int, size: int, reader: _storage.Reader) -> list[Committed]:
     return next(Scan(reader, stream, after, size=size).pages(schema, size), [])

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._audit.log_reader import Line
 from journal._consumers.repairs.cursor_actions import read_actions
 from journal._effects.steps import command_event_id
@@ -23,7 +23,7 @@ from journal._timers import rows as timer_rows
 class LossFinder:
     """Collects the losses in log lines. They are kept in a temporary SQLite `database`, to bound the memory."""
 
-    def __init__(self, store: _store.Store, database: Any) -> None:
+    def __init__(self, store: _storage.Store, database: Any) -> None:
         self._store = store
         self._database = database
         self._lost = LostPositions(store)
@@ -59,7 +59,7 @@ class LossFinder:
         return lost_work.unreleased(self._store, (msgspec.msgpack.decode(row, type=LostRow) for (row,) in rows))
 
     def _add(self, loss: LostRow) -> None:
-        values = [lost_work.key_suffix(loss), _store.encode(loss)]
+        values = [lost_work.key_suffix(loss), _storage.encode(loss)]
         self._database.execute("INSERT OR IGNORE INTO losses VALUES (?, ?)", values)
 
     def _loss_in(self, line: Line) -> LostRow | None:
@@ -85,7 +85,7 @@ class LossFinder:
         stream, op_id = line.text("stream"), line.text("op_id")
         # If nothing was recorded between the change and the backup, only the journal can tell which came first. Once
         # the stream has moved on, it no longer can, and we have to assume the loss.
-        (last_event,) = self._store.get([_store.STREAMS + stream.encode()]) if stream else [None]
+        (last_event,) = self._store.get([_storage.STREAMS + stream.encode()]) if stream else [None]
         has_moved_on = last_event is not None and last_event.position > line.position
         is_lost = line.position in self._lost or has_moved_on
         match line.fields:
@@ -107,7 +107,7 @@ class LossFinder:
         timers = timer_rows.read_stream(self._store, stream)
         return any(op_id in (timer.op_id, timer.name) for timer in timers)
 
-    def _is_erased(self, stream: str, last: _store.Row | None) -> bool:
+    def _is_erased(self, stream: str, last: _storage.Row | None) -> bool:
         has_data = last is not None and not is_erased(self._store.read_records([last.position])[0].record)
         return not has_data and not timer_rows.read_stream(self._store, stream)
 

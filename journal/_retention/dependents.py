@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from journal import _store as store
+from journal import _storage as store
 from journal._consumers.progress.deferred import has_passed
 from journal._consumers.repairs.resolutions import is_event_wanted
 from journal._effects import ledger
@@ -14,7 +14,7 @@ from journal._effects.reading import checked_record, effect_key_of
 from journal._format import records
 from journal._format.records import StoredEffectEvent
 from journal._log.cursors import read_row
-from journal._store import Reader, Row
+from journal._storage import Reader, Row
 from journal.errors import InvalidCompactionError
 from journal.values import SavedCursor
 

@@ -38,7 +38,7 @@ from journal._log.reading import envelopes
 from journal._log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._retention import dependents, history
 from journal._retention.deletion import erased_operation
-from journal._store import (
+from journal._storage import (
     EPOCHS,
     HELD,
     OPEN,

@@ -7,7 +7,7 @@ from journal._effects import reading as effect_reading
 from journal._effects.ledger import read_effect
 from journal._format.records import PrunedRecord
 from journal._log.reading import records_at
-from journal._store import (
+from journal._storage import (
     EFFECTS,
     OPEN,
     STEPS,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
-from journal import _store
+from journal import _storage
 from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
 from journal._core import requests
@@ -19,7 +19,7 @@ from journal._retention.history import read_versions
 from journal.errors import JournalFullError
 from journal.values import SavedCursor
 
-_Prunable = _store.Row[StoredEffectEvent] | _store.Row[StepRecord]
+_Prunable = _storage.Row[StoredEffectEvent] | _storage.Row[StepRecord]
 
 PRUNE_KEYS_MAX: Final = 128
 PRUNE_EVENTS_MAX: Final = 1_024
@@ -30,15 +30,15 @@ def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requ
     check_time(settled_before, "settled_before")
     if keep is not None:
         check_function(keep, "keep", ("record",), ctx.is_async)
-    yield _store.Write(space_class=_store.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
+    yield _storage.Write(space_class=_storage.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
     handled, slowest = yield from requests.Read(slowest_cursor, is_long=True)
     count = held = 0
-    for table in (_store.EFFECTS, _store.STEPS):
+    for table in (_storage.EFFECTS, _storage.STEPS):
         start = table
         while rows := (yield from requests.Read(partial(_read_page, table, start), is_long=True)):
             start = rows[-1].key + b"\x00"
             old = []
-            for row in _store.checked(rows):
+            for row in _storage.checked(rows):
                 if row.record.at >= settled_before:
                     continue
                 if row.position > handled:
@@ -54,7 +54,7 @@ def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requ
     return count
 
 
-def slowest_cursor(reader: _store.Reader) -> tuple[int, str]:
+def slowest_cursor(reader: _storage.Reader) -> tuple[int, str]:
     """Return the position before the first event that a saved cursor has not read or has skipped, and its name.
 
     Any later record may be a result that the remaining effects of that event need. If there is no such event, return
@@ -64,7 +64,7 @@ def slowest_cursor(reader: _store.Reader) -> tuple[int, str]:
     return min([(head, ""), *handled_by_each_cursor(reader, read_cursors(reader), head)])
 
 
-def handled_by_each_cursor(reader: _store.Reader, cursors: list[SavedCursor], head: int) -> Iterator[tuple[int, str]]:
+def handled_by_each_cursor(reader: _storage.Reader, cursors: list[SavedCursor], head: int) -> Iterator[tuple[int, str]]:
     """Yield the position before each cursor's first unread event and before each skipped one, with its name."""
     for saved in cursors:
         yield lag.handled_through(reader, saved.stream, saved.cursor, head), saved.name
@@ -94,9 +94,9 @@ def _prune(states: list[_Prunable], at: int) -> requests.Steps[int]:
     """
     count, size = 0, PRUNE_KEYS_MAX
     while states:
-        space_class = _store.SpaceClass.CLEANUP if size == 1 else _store.SpaceClass.NEW_WORK
+        space_class = _storage.SpaceClass.CLEANUP if size == 1 else _storage.SpaceClass.NEW_WORK
         try:
-            write = (yield _store.Decision(partial(_decide_prune, states[:size], at, space_class))).write
+            write = (yield _storage.Decision(partial(_decide_prune, states[:size], at, space_class))).write
         except JournalFullError:
             if size == 1:
                 raise
@@ -107,13 +107,13 @@ def _prune(states: list[_Prunable], at: int) -> requests.Steps[int]:
     return count
 
 
-def _read_page(table: bytes, start: bytes, reader: _store.Reader) -> list[_store.Row]:
-    return reader.scan(start, _store.prefix_end(table), _store.PAGE_RECORDS)
+def _read_page(table: bytes, start: bytes, reader: _storage.Reader) -> list[_storage.Row]:
+    return reader.scan(start, _storage.prefix_end(table), _storage.PAGE_RECORDS)
 
 
 def _decide_prune(
-    states: list[_Prunable], at: int, space_class: _store.SpaceClass, reader: _store.Reader, _: object
-) -> _store.Write:
+    states: list[_Prunable], at: int, space_class: _storage.SpaceClass, reader: _storage.Reader, _: object
+) -> _storage.Write:
     """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
 
     A state is skipped if it has changed or is still needed.
@@ -136,16 +136,16 @@ def _decide_prune(
             late = [effect_row for effect_row in late_events if effect_row.record.key == state.record.key]
             effect_rows = [*effect_reading.read_events(reader, state)]
             effect_rows += [version for effect_row in late for version in read_versions(reader, effect_row)]
-            rows += [(key, None) for effect_row in late for key in _store.index_keys(effect_row.record)]
+            rows += [(key, None) for effect_row in late for key in _storage.index_keys(effect_row.record)]
         rewrites |= {effect_row.position: PrunedRecord(effect_row.position, at) for effect_row in effect_rows}
         has_succeeded = isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED
         if has_succeeded:  # Keep a digest of its key, so that it does not run again.
             guarantee = getattr(state.record, "guarantee", None)
             attempts = getattr(state.record, "attempts", 0)
             rewrites[state.position] = PrunedRecord(
-                first=state.position, at=at, key=_store.digest(state.key), guarantee=guarantee, attempts=attempts
+                first=state.position, at=at, key=_storage.digest(state.key), guarantee=guarantee, attempts=attempts
             )
-        rows += [(key, None) for key in _store.index_keys(state.record)]
-    return _store.Write(
+        rows += [(key, None) for key in _storage.index_keys(state.record)]
+    return _storage.Write(
         guards={}, records=(), rows=rows, space_class=space_class, rewrites=sorted(rewrites.items()), answer=examined
     )

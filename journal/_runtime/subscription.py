@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 
 from journal._audit.log_writer import EventLog
-from journal._store import Store
+from journal._storage import Store
 
 
 class Subscription:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from journal import _store
+from journal import _storage
 from journal._format.records import TimerRow
 from journal._format.tables import TIMER_LISTS
-from journal._store import Reader
+from journal._storage import Reader
 from journal._timers import rows
 from journal.values import Finding
 
@@ -31,8 +31,8 @@ def find_unqueued(reader: Reader) -> list[str]:
 
 
 def _pages_of_first_timers(reader: Reader) -> Iterator[list[TimerRow]]:
-    first_timers = (timer for row in _store.scan_all(reader, TIMER_LISTS) for timer in rows.decode(row)[:1])
-    while page := list(islice(first_timers, _store.PAGE_RECORDS)):
+    first_timers = (timer for row in _storage.scan_all(reader, TIMER_LISTS) for timer in rows.decode(row)[:1])
+    while page := list(islice(first_timers, _storage.PAGE_RECORDS)):
         yield page
 
 

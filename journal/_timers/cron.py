@@ -19,7 +19,7 @@ from journal._core.requests import Context, Steps
 from journal._core.validation import check_stream
 from journal._format.records import RestoredRow, StepRecord, TimerRow
 from journal._log.hooks import Hooks
-from journal._store import STEPS, Conflict, Decision, Reader, Write, read_restored
+from journal._storage import STEPS, Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
 from journal._support.times import UNIX_EPOCH, to_nanoseconds

@@ -12,13 +12,13 @@ from functools import partial
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import Context, Read, Steps
 from journal._format.records import TimerHooksRow, TimerRow
 from journal._format.tables import TIMER_HOOKS
 from journal._log import outbox
 from journal._log.hooks import Hooks
-from journal._store import Decision, Reader, SpaceClass, Write
+from journal._storage import Decision, Reader, SpaceClass, Write
 from journal._timers import rows
 from journal.errors import CorruptRecordError, JournalFullError
 
@@ -64,7 +64,7 @@ class Permission(msgspec.Struct, frozen=True):
 
 def read_permission(ctx: Context, hooks: Hooks, now: int, reader: Reader) -> Permission:
     """Read what keeps a handle from firing timers."""
-    recorded, outbox_checks, holding_all, is_unconfirmed = _store.read_together(
+    recorded, outbox_checks, holding_all, is_unconfirmed = _storage.read_together(
         reader, _read_hooks, outbox.required_checks, partial(find_timer_holding_all, now), is_restore_unconfirmed
     )
     required = {"validate"} if recorded.has_validate else set()
@@ -92,7 +92,7 @@ def find_timer_holding_all(now: int, reader: Reader) -> TimerRow | None:
 
 def is_restore_unconfirmed(reader: Reader) -> bool:
     """Return whether lost requests are still being repeated. One of them might cancel a timer that is due."""
-    restore = _store.read_restored(reader)
+    restore = _storage.read_restored(reader)
     return restore is not None and not restore.confirmed_at
 
 
@@ -117,7 +117,7 @@ def record_hooks(ctx: Context, hooks: Hooks) -> Steps[None]:
 
 
 def _read_hooks(reader: Reader) -> TimerHooksRow:
-    return _store.read_value(reader, TIMER_HOOKS, TimerHooksRow) or TimerHooksRow()
+    return _storage.read_value(reader, TIMER_HOOKS, TimerHooksRow) or TimerHooksRow()
 
 
 def _with_hooks(recorded: TimerHooksRow, hooks: Hooks) -> TimerHooksRow:
@@ -128,7 +128,7 @@ def _with_hooks(recorded: TimerHooksRow, hooks: Hooks) -> TimerHooksRow:
 
 
 def _storing(row: TimerHooksRow) -> Write:
-    return Write(rows=[(TIMER_HOOKS, _store.encode(row))], space_class=SpaceClass.CLEANUP)
+    return Write(rows=[(TIMER_HOOKS, _storage.encode(row))], space_class=SpaceClass.CLEANUP)
 
 
 def drain(ctx: Context, hooks: Hooks, *, replace_checks: bool) -> Steps[int]:

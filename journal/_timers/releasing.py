@@ -8,12 +8,12 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import Context, Read, Steps
 from journal._core.rows import pages
 from journal._format.records import TimerRow
 from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
-from journal._store import Reader, SpaceClass, Write
+from journal._storage import Reader, SpaceClass, Write
 from journal._timers import checking, cron, permission, rows
 
 
@@ -50,8 +50,8 @@ def correct_for_clock(timer: TimerRow, now: int) -> TimerRow:
 def _find_held(now: int, reader: Reader) -> dict[str, list[str]]:
     """Return the IDs of the timers that are held, by stream."""
     are_all_held = permission.find_timer_holding_all(now, reader) is not None
-    due = _store.scan_range(reader, PENDING_TIMERS, rows.due_end(now))
-    queued = chain(due, _store.scan_all(reader, HELD_TIMERS))
+    due = _storage.scan_range(reader, PENDING_TIMERS, rows.due_end(now))
+    queued = chain(due, _storage.scan_all(reader, HELD_TIMERS))
     held: dict[str, list[str]] = {}
     for streams in _batches(row.value.decode() for row in queued if not rows.is_damaged(row)):
         for timer in chain.from_iterable(rows.read(reader, streams).values()):
@@ -89,17 +89,17 @@ def _requeue_held() -> Steps[None]:
     A poll does that for the other queues, but never visits this one.
     """
     start = HELD_TIMERS
-    while page := (yield from Read(partial(rows.read_queue, start=start, end=_store.prefix_end(HELD_TIMERS)))):
+    while page := (yield from Read(partial(rows.read_queue, start=start, end=_storage.prefix_end(HELD_TIMERS)))):
         yield rows.requeue(page.values(), page)
         start = max(page) + b"\x00"
 
 
 def _find_damaged(reader: Reader) -> list[bytes]:
-    return [row.key for row in _store.scan_all(reader, TIMER_QUEUES) if rows.is_damaged(row)]
+    return [row.key for row in _storage.scan_all(reader, TIMER_QUEUES) if rows.is_damaged(row)]
 
 
 def _streams_with_timers(reader: Reader) -> list[str]:
-    return [rows.stream_of(row) for row in _store.scan_all(reader, TIMER_LISTS) if row.problem is None]
+    return [rows.stream_of(row) for row in _storage.scan_all(reader, TIMER_LISTS) if row.problem is None]
 
 
 def _batches(streams: Iterable[str]) -> Iterator[list[str]]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._codec.payloads import decode_json
 from journal._core.validation import check_stream
 from journal._format.records import TimerRow
 from journal._format.tables import FAILING_TIMERS, HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS
-from journal._store import Reader, Store
+from journal._storage import Reader, Store
 from journal._support.sizes import SECOND_NS
 from journal._timers import rows
 from journal.values import Timer
@@ -31,7 +31,7 @@ def list_timers(reader: Reader, stream: str | None, now: int) -> list[Timer]:
 
 def scan_timers(reader: Reader) -> Iterator[TimerRow]:
     """Yield every timer, reading a page of streams at a time."""
-    for row in _store.scan_all(reader, TIMER_LISTS):
+    for row in _storage.scan_all(reader, TIMER_LISTS):
         yield from rows.decode(row)
 
 
@@ -52,7 +52,7 @@ def describe(timer: TimerRow, now: int) -> Timer:
 
 def summarize(store: Store, now: int, limit: int = _LISTED_MAX) -> TimerStatus:
     """Count the streams in each queue, and describe up to `limit` failing timers and as many held ones."""
-    earliest = rows.read_earliest(store, _store.prefix_end(PENDING_TIMERS))
+    earliest = rows.read_earliest(store, _storage.prefix_end(PENDING_TIMERS))
     late_ns = 0 if earliest is None else max(rows.lateness(earliest, now), 0)
     return TimerStatus(
         pending=store.count(PENDING_TIMERS),
@@ -71,14 +71,14 @@ def blocking_timers(reader: Reader, limit: int = _LISTED_MAX) -> list[TimerRow]:
 
 
 def _first_in_queue(reader: Reader, queue: bytes, limit: int) -> list[TimerRow]:
-    streams = rows.read_queue(reader, queue, _store.prefix_end(queue), limit)
+    streams = rows.read_queue(reader, queue, _storage.prefix_end(queue), limit)
     return rows.first_timers(rows.read(reader, streams.values()))
 
 
 def _has_damaged_queue(reader: Reader) -> bool:
     """Look for a damaged row at the front of each queue, which is where it ends up once its timer is due."""
     for queue in (PENDING_TIMERS, FAILING_TIMERS, HELD_TIMERS):
-        front = reader.scan(queue, _store.prefix_end(queue), _store.PAGE_RECORDS)
+        front = reader.scan(queue, _storage.prefix_end(queue), _storage.PAGE_RECORDS)
         if any(rows.is_damaged(row) for row in front):
             return True
     return False

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import check_name, encode_key
 from journal._core.rows import get_all
 from journal._effects.steps import step_row_keys
@@ -16,7 +16,7 @@ from journal._log.append import encode_operation
 from journal._log.hooks import Hooks
 from journal._log.schemas import Schema
 from journal._log.streams import read_epoch, read_epochs
-from journal._store import Reader
+from journal._storage import Reader
 from journal._support.times import to_nanoseconds
 from journal._timers import rows
 from journal._timers.rows import TimersByStream
@@ -39,7 +39,7 @@ class StreamEdits:
     def new_id(self, command_key: str, name: str) -> str:
         """Return the ID for a new timer's event. It stays the same if the command is repeated after a restore."""
         # A renewal's key often contains the ID of the previous timer. Without a digest, each ID would be longer.
-        prefix = _store.digest(command_key.encode()).hex()
+        prefix = _storage.digest(command_key.encode()).hex()
         if name:
             return f"{prefix}#timer/{name}"
         self._unnamed_count += 1
@@ -101,7 +101,7 @@ def identify(schema: Schema, timer: TimerRow) -> TimerRow:
     before the payment has moved its date. If we took it for a new timer, the customer would pay twice.
     """
     parts = (timer.stream, timer.name, timer.at, schema.stored_fingerprint(timer.payload))
-    return replace(timer, identity=_store.digest(_store.encode(parts)))
+    return replace(timer, identity=_storage.digest(_storage.encode(parts)))
 
 
 def fired_key(timer: TimerRow, epoch: int) -> bytes:
@@ -168,6 +168,6 @@ def due_time(now: int, at: object, after: object) -> int:
 def check_unused_id(reader: Reader, stream: str, op_id: str) -> None:
     """Raise if an event already has the ID that a caller chose for a timer. The timer would pass for a repeat of it."""
     epoch = read_epoch(reader, stream)
-    (row,) = reader.get([_store.identity_key(stream, epoch.number, op_id)])
+    (row,) = reader.get([_storage.identity_key(stream, epoch.number, op_id)])
     if row is not None:
         raise IdentityConflictError(stream, op_id, row.position, is_for_timer=True)

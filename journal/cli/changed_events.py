@@ -9,7 +9,7 @@ from journal._codec.payloads import decode_json
 from journal._codec.text import format_location
 from journal._effects.after_restore.changes import find_changed_events
 from journal._log.reading import Scan
-from journal._store import GAPS, Store, checked, scan_all
+from journal._storage import GAPS, Store, checked, scan_all
 from journal.cli import common
 from journal.values import Committed
 

@@ -15,7 +15,7 @@ import pytest
 
 import journal
 from journal import Key
-from journal._store import EPOCHS
+from journal._storage import EPOCHS
 from journal.cli.common import format_key, parse_key
 from tests.support.cli import TUPLE_LIKE_KEY, log_line, not_found, run, run_json
 

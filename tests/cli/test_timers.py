@@ -13,7 +13,7 @@ import pytest
 
 import journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._store import scan_all
+from journal._storage import scan_all
 from journal.admin import Admin
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.rows import commit

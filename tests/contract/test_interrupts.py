@@ -20,7 +20,7 @@ from journal._codec import payloads
 from journal._effects import protocol
 from journal._log import append, checks, hooks, snapshots
 from journal._runtime import group_commit, singleflight, sync_driver
-from journal._store import Decision, Pending, Write
+from journal._storage import Decision, Pending, Write
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.stubs import unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until

@@ -130,7 +130,7 @@ def test_effects_are_forgotten_although_each_record_fills_a_page(
     for event in j.read():
         accept(j, event.effect_key("send"), proof="x" * 1_000)
         accept(j, event.effect_key("bill"), proof="x" * 1_000)
-    monkeypatch.setattr("journal._store.PAGE_BYTES_MAX", 1_000)
+    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 1_000)
 
     assert forget_orders(j, clock) == len(NAMES)
     assert list(j.effects()) == []
@@ -192,7 +192,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
         j.save_cursor(name, 1)
 
     j.backup(tmp_path / "backup")
-    monkeypatch.setattr("journal._store.PAGE_BYTES_MAX", 4_096)
+    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 4_096)
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
     with journal.open(tmp_path / "restored") as restored:
@@ -203,7 +203,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
 @pytest.mark.not_on("win32", reason="Windows has no mirror")
 @pytest.mark.no_mirror(reason="it starts its own")
 def test_restored_mirror_has_every_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._store.PAGE_BYTES_MAX", 500)
+    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 500)
     mirror = tmp_path / "mirror"
     mirror.mkdir()
     with journal.open(tmp_path / "live", mirror=mirror, create=True) as j:

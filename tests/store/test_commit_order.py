@@ -14,7 +14,7 @@ from journal import Journal
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
 from journal._runtime.group_commit import GroupCommit, LoopCommits, _Waiter
-from journal._store import STEPS, Decision, Pending, Reader, Receipt, Write
+from journal._storage import STEPS, Decision, Pending, Reader, Receipt, Write
 
 KINDS = ["write", "decision"]
 

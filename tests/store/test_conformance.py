@@ -26,7 +26,7 @@ from journal._format.records import (
     StepRecord,
     StoredEffectEvent,
 )
-from journal._store import (
+from journal._storage import (
     CURSORS,
     EFFECTS,
     EMPTY_STREAM,

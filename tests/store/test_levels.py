@@ -21,7 +21,7 @@ RAISE_LOCAL_LEVEL = """
 from msgspec.structs import replace
 from journal._backends.lmdb.format import HEADER_KEY
 from journal._backends.lmdb.store import LmdbStore
-from journal._store import encode
+from journal._storage import encode
 
 store = LmdbStore(location)
 header = encode(replace(store.header, level=4))

@@ -15,7 +15,7 @@ import journal
 from journal._format.records import CompactionRecord
 from journal._log.tag_declarations import DeclaredTag
 from journal._runtime.handle import is_postgres_url
-from journal._store import CURSORS, META, RESTORED_KEY, digest
+from journal._storage import CURSORS, META, RESTORED_KEY, digest
 from journal.admin import Admin
 from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows

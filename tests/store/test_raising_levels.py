@@ -13,7 +13,7 @@ from journal._backends.lmdb.store import LmdbStore
 from journal._format.records import LEVEL
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate, move
-from journal._store import MIRROR_KEY
+from journal._storage import MIRROR_KEY
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError

@@ -13,7 +13,7 @@ from journal._codec.keys import encode_key
 from journal._codec.payloads import decode_json
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._format.tables import tag_value_key
-from journal._store import (
+from journal._storage import (
     PAGE_BYTES_MAX,
     STREAMS,
     Conflict,

@@ -17,7 +17,7 @@ from journal._codec.keys import encode_key
 from journal._effects.ledger import read_effect
 from journal._effects.reading import read_events
 from journal._format.records import LATE, VIA_RUN
-from journal._store import Write
+from journal._storage import Write
 from journal.admin import Admin
 from journal.testing import ManualClock
 

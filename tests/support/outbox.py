@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from journal._store import OUTBOX, pack_u64
+from journal._storage import OUTBOX, pack_u64
 
 _DEFAULTS = {
     "stream": "work",

@@ -7,7 +7,7 @@ from typing import Any
 from journal._format.records import SnapshotRow
 from journal._log.snapshots import read_snapshot
 from journal._log.streams import read_epoch
-from journal._store import SNAPSHOTS, Pending, Receipt, Write, encode
+from journal._storage import SNAPSHOTS, Pending, Receipt, Write, encode
 from tests.support.threads import TIMEOUT_SECONDS
 
 

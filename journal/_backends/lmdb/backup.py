@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import PurePath
 from typing import BinaryIO, Final
 
-from journal import _store
+from journal import _storage
 from journal._backends import former_jobs
 from journal._backends.lmdb import owners, pages, paths, verify
 from journal._backends.lmdb.environment import open_private
@@ -95,7 +95,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], finish: Cal
     with open_private(path) as copy:
         decode_header(source, copy.run(Snapshot.header))  # Raises an error for another format.
         copy.run(former_jobs.check, source)
-        check_complete(source, copy.run(_store.read_value, _store.MOVE_KEY, MoveRow))
+        check_complete(source, copy.run(_storage.read_value, _storage.MOVE_KEY, MoveRow))
         verify.require_valid(copy.run)
         copy.run(finish, write=True)
         head = copy.run(Snapshot.head)
@@ -111,7 +111,7 @@ def require_valid_pages(path: str) -> None:
 
 def mark_copy(snapshot: Snapshot, at: int) -> None:
     """Act like `mark_restored` for a journal at a new location."""
-    snapshot.delete(_store.MOVE_KEY)
+    snapshot.delete(_storage.MOVE_KEY)
     mark_restored(snapshot, at)
 
 
@@ -121,8 +121,8 @@ def mark_restored(snapshot: Snapshot, at: int) -> None:
     mirror_setting.forget(snapshot)
     head = snapshot.head()
     snapshot.put(
-        _store.RESTORED_KEY,
-        _store.pack_u64(head) + _store.encode(RestoredRow(os.urandom(16).hex(), head, at)),
+        _storage.RESTORED_KEY,
+        _storage.pack_u64(head) + _storage.encode(RestoredRow(os.urandom(16).hex(), head, at)),
     )
 
 
@@ -132,7 +132,7 @@ def _copy_idle_file(path: str, file: BinaryIO) -> None:
         before = paths.identity_of(path), paths.read_metas(path)
         with open(path, "rb") as source, open(file.fileno(), "wb", closefd=False) as copy:
             copy.seek(0)
-            copy.writelines(iter(partial(source.read, _store.PAGE_BYTES_MAX), b""))
+            copy.writelines(iter(partial(source.read, _storage.PAGE_BYTES_MAX), b""))
             copy.truncate()
         if (paths.identity_of(path), paths.read_metas(path)) == before:
             require_valid_pages(file.name)

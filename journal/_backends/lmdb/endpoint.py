@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._backends import transfer
 from journal._backends.lmdb import (
     backup,
@@ -54,7 +54,7 @@ class LmdbEndpoint:
     def read_mark(self) -> MoveRow | None:
         if not paths.has_journal(self.location):
             return None
-        return _store.read_value(self._store, _store.MOVE_KEY, MoveRow)
+        return _storage.read_value(self._store, _storage.MOVE_KEY, MoveRow)
 
     def read(self) -> contextlib.AbstractContextManager[transfer.CopySource]:
         return contextlib.nullcontext(self._store)
@@ -178,7 +178,7 @@ class _MovingStore(LmdbStore):
     def exclude_others(self) -> _LmdbTarget:
         """Keep other processes from opening the journal until it is closed."""
         locking.claim_handle_lock(self.location, self._environment.descriptors[paths.OWNERS_FILE])
-        for row in _store.scan_all(self, lmdb_format.OWNERS):
+        for row in _storage.scan_all(self, lmdb_format.OWNERS):
             if status := self.owner_status(int.from_bytes(row.key[1:])):  # A closed handle may still run an effect.
                 raise JournalBusyError(self.location, status.pid, "an effect is being run", "stop it, then retry")
         return _LmdbTarget(self._environment)
@@ -193,14 +193,14 @@ class _LmdbTarget:
 
     def clear_rows(self) -> None:
         for table in transfer.TABLES:
-            for rows in verify.row_pages(self.environment.run, table, _store.prefix_end(table)):
+            for rows in verify.row_pages(self.environment.run, table, _storage.prefix_end(table)):
                 self._write(
                     lambda snapshot, keys: [*map(snapshot.delete, keys)], dict(rows).keys() - transfer.LOCAL_KEYS
                 )
 
-    def put_rows(self, rows: list[_store.Row]) -> None:
+    def put_rows(self, rows: list[_storage.Row]) -> None:
         items = [
-            (row.key, lmdb_format.with_checksum(row.key, _store.pack_u64(row.position) + row.value)) for row in rows
+            (row.key, lmdb_format.with_checksum(row.key, _storage.pack_u64(row.position) + row.value)) for row in rows
         ]
         self._write(Snapshot.put_rows, items)
 
@@ -208,11 +208,11 @@ class _LmdbTarget:
         self._write(partial(levels.save, level=LEVEL, has_mirror=False))
 
     def put_mark(self, mark: MoveRow) -> None:
-        self.put_rows([_store.Row(_store.MOVE_KEY, 0, value=_store.encode(mark))])
+        self.put_rows([_storage.Row(_storage.MOVE_KEY, 0, value=_storage.encode(mark))])
         self._flush()
 
     def delete_mark(self) -> None:
-        self._write(Snapshot.delete, _store.MOVE_KEY)
+        self._write(Snapshot.delete, _storage.MOVE_KEY)
         self._flush()
 
     def mark_restored(self, at: int) -> None:

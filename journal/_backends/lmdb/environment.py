@@ -23,7 +23,7 @@ import lmdb
 
 from journal._backends.lmdb import locking, paths, platform_guards
 from journal._backends.lmdb.reader import Snapshot
-from journal._store import CLOSED, Row
+from journal._storage import CLOSED, Row
 from journal._support import files, locks, processes, system
 from journal._support.generics import T
 from journal._support.sizes import MAP_BYTES_MIN

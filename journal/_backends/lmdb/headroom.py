@@ -17,7 +17,7 @@ from journal._backends.lmdb.pages import free_pages
 from journal._backends.lmdb.paths import DATA_FILE
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.writer import LmdbBatch
-from journal._store import SpaceClass
+from journal._storage import SpaceClass
 from journal._support import files, system
 
 OUTCOME_BYTES: Final = 256 * 1024

@@ -9,7 +9,7 @@ from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.format import HEADER_KEY, decode_header
 from journal._backends.lmdb.reader import Snapshot
 from journal._format.records import LEVEL, Header
-from journal._store import encode
+from journal._storage import encode
 from journal.errors import JournalBusyError
 
 

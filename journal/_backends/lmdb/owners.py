@@ -13,7 +13,7 @@ from typing import Final
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.reader import Snapshot
 from journal._format.records import LEVEL, OwnerRow
-from journal._store import decode_row, encode, pack_u64, read_value, scan_all
+from journal._storage import decode_row, encode, pack_u64, read_value, scan_all
 from journal._support import locks, processes
 from journal.errors import CorruptRecordError
 

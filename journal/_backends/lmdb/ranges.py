@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from journal._backends.lmdb import format as lmdb_format
 from journal._backends.lmdb.reader import Snapshot
-from journal._store import pack_u64, prefix_end
+from journal._storage import pack_u64, prefix_end
 from journal.errors import CorruptRecordError
 
 

@@ -15,7 +15,7 @@ from typing import Any, BinaryIO, Final, cast
 
 import lmdb
 
-from journal import _store
+from journal import _storage
 from journal._backends import former_jobs
 from journal._backends.gaps import decide_gap
 from journal._backends.lmdb import backup, levels, locking, owners, pages, paths, vacuum, verify
@@ -51,7 +51,7 @@ _COUNTED_ROWS: Final = 1_024
 """Rows per read while counting. Checksums would take most of the time, so only the ends of a long range are checked."""
 
 
-class LmdbStore(_store.Store):
+class LmdbStore(_storage.Store):
     """An open journal directory. `Store` and `Maintenance` document the methods."""
 
     restored_at = 0
@@ -135,10 +135,10 @@ class LmdbStore(_store.Store):
         self._may_have_mirror = mirror is not None or mirror_setting.may_exist(self.header)
         restore = None
         try:
-            moved, row = self.get([_store.MOVE_KEY, _store.RESTORED_KEY])
+            moved, row = self.get([_storage.MOVE_KEY, _storage.RESTORED_KEY])
             if moved and not self.allows_move:
-                check_usable(directory, _store.decode_row(moved, MoveRow))
-            restore = _store.decode_row(row, RestoredRow) if row else None
+                check_usable(directory, _storage.decode_row(moved, MoveRow))
+            restore = _storage.decode_row(row, RestoredRow) if row else None
             self.is_restored = restore is not None
         except CorruptRecordError:
             self.is_restored = True
@@ -158,15 +158,15 @@ class LmdbStore(_store.Store):
         with contextlib.suppress(JournalFullError, CorruptRecordError):
             self.raise_level()
         if restore is not None and restore.lacks_gap(self.head()):
-            self._commit_one(_store.Decision(partial(decide_gap, restore, self._clock())))
+            self._commit_one(_storage.Decision(partial(decide_gap, restore, self._clock())))
 
     def raise_level(self) -> None:
         """Keep earlier releases out from now on. Raise `JournalBusyError` if one has the journal open for writing."""
         if self.header.level < LEVEL:
-            self._commit_one(_store.Write())  # Any commit raises the level.
+            self._commit_one(_storage.Write())  # Any commit raises the level.
 
-    def _commit_one(self, request: _store.Write | _store.Decision) -> None:
-        pending = _store.Pending(request)
+    def _commit_one(self, request: _storage.Write | _storage.Decision) -> None:
+        pending = _storage.Pending(request)
         self.commit(lambda: [pending], time.monotonic() + self._wait_timeout)
         if isinstance(pending.result, BaseException):
             raise pending.result
@@ -175,37 +175,37 @@ class LmdbStore(_store.Store):
         """Return the last position of the log."""
         return self._read(Snapshot.tail)[0]
 
-    def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[_storage.Row | None]:
         """Return the row for each key."""
         return self._read(Snapshot.get, keys)
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
         """Return the first rows in a range."""
         return self._read(Snapshot.scan, start, end, limit)
 
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
         """Return the last rows in a range, in descending order."""
         return self._read(Snapshot.scan_back, start, end, limit)
 
-    def read_log(self, after: int, limit: int) -> list[_store.Row]:
+    def read_log(self, after: int, limit: int) -> list[_storage.Row]:
         """Return the next records."""
         return self._read(Snapshot.read_log, after, limit)
 
-    def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
+    def locate(self, ranges: Sequence[_storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
         """Return the positions of the first rows of each range."""
         return self._read(Snapshot.locate, ranges, limit)
 
-    def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
+    def read_records(self, positions: Sequence[int]) -> list[_storage.Row]:
         """Return the records at the first of some positions."""
         return self._read(Snapshot.read_records, positions)
 
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False, may_skip: tuple[bytes, ...] = ()
-    ) -> _store.OperationPage:
+    ) -> _storage.OperationPage:
         """Return the next events."""
         return self._read(Snapshot.read_operations, stream, after, limit)
 
-    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _store.OperationPage:
+    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _storage.OperationPage:
         """Return the events for the first or the last rows in a range of one value's rows."""
         return self._read(Snapshot.read_tagged, start, end, limit, backwards)
 
@@ -213,18 +213,18 @@ class LmdbStore(_store.Store):
         """Return the position of the stream's last event at or before `through`."""
         return self._read(Snapshot.last_operation, stream, through, skip)
 
-    def owner_status(self, owner: int) -> _store.OwnerStatus | None:
+    def owner_status(self, owner: int) -> _storage.OwnerStatus | None:
         """Return the status of an owner, or `None` if it has ended."""
 
-        def status(snapshot: Snapshot) -> _store.OwnerStatus | None:
+        def status(snapshot: Snapshot) -> _storage.OwnerStatus | None:
             descriptor = self._environment.descriptors.get(paths.OWNERS_FILE)
             if not owner or descriptor is None:
                 return None
             if owner == self.owner:
-                return _store.OwnerStatus(self._process.pid)
+                return _storage.OwnerStatus(self._process.pid)
             process = owners.read_process(snapshot, owner)
             return (
-                _store.OwnerStatus(process.pid if process else 0)
+                _storage.OwnerStatus(process.pid if process else 0)
                 if owners.is_alive(descriptor, owner, process)
                 else None
             )
@@ -262,7 +262,7 @@ class LmdbStore(_store.Store):
 
     # Commits
 
-    def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
+    def commit(self, take: Callable[[], Sequence[_storage.Pending]], deadline: float) -> None:
         """Apply writes in order, and set their results once they are durable."""
         environment = self._environment
         with self._writing:
@@ -277,7 +277,7 @@ class LmdbStore(_store.Store):
                 self._lock.reset()
                 raise
 
-    def _commit(self, pendings: Sequence[_store.Pending], *, may_reclaim: bool = True) -> None:
+    def _commit(self, pendings: Sequence[_storage.Pending], *, may_reclaim: bool = True) -> None:
         batch = LmdbBatch(pendings)
         try:
             while not self._environment.run(self._apply, batch, write=True):
@@ -347,7 +347,7 @@ class LmdbStore(_store.Store):
         levels.save(snapshot, LEVEL, has_mirror=mirror_setting.exists(snapshot))
         batch.touched += 1
         if not batch.writers:
-            batch.writers[_store.SpaceClass.CLEANUP] = []
+            batch.writers[_storage.SpaceClass.CLEANUP] = []
 
     def _is_committed(self, batch: LmdbBatch) -> bool:
         """Find out whether a commit that raised took effect. The writer lock is still held."""
@@ -489,7 +489,7 @@ class LmdbStore(_store.Store):
 
     def count(self, prefix: bytes) -> int:
         """Return the number of rows with a prefix."""
-        start, end = prefix, _store.prefix_end(prefix)
+        start, end = prefix, _storage.prefix_end(prefix)
         total = 0
         while rows := self._read(Snapshot.rows, start, end, _COUNTED_ROWS):
             total += len(rows)
@@ -577,9 +577,9 @@ class LmdbStore(_store.Store):
 
 def first_rows(header: Header, mark: MoveRow | None = None) -> list[Item]:
     """Return the sorted rows of an empty journal."""
-    contents = {HEADER_KEY: _store.encode(header), log_key(0): first_link(header.journal_id)}
+    contents = {HEADER_KEY: _storage.encode(header), log_key(0): first_link(header.journal_id)}
     if mark is not None:
-        contents[_store.MOVE_KEY] = _store.pack_u64(0) + _store.encode(mark)
+        contents[_storage.MOVE_KEY] = _storage.pack_u64(0) + _storage.encode(mark)
     return [(key, with_checksum(key, content)) for key, content in sorted(contents.items())]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from journal import _store
+from journal import _storage
 from journal._backends.lmdb import format as lmdb_format
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, row_problem
@@ -42,7 +42,7 @@ class _LmdbVerifier(Verifier):
     def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
         self.balance += sum(
             [
-                hash(lmdb_format.range_prefix(record.stream) + _store.pack_u64(position))
+                hash(lmdb_format.range_prefix(record.stream) + _storage.pack_u64(position))
                 for position, record, _, _ in page
                 if type(record) is records.OperationRecord
             ]
@@ -53,12 +53,12 @@ class _LmdbVerifier(Verifier):
         for table, name in sorted(lmdb_format.TABLES.items()):
             is_log = table == lmdb_format.LOG
             # `check_page` has seen the log's rows from position 1.
-            end = lmdb_format.log_key(0) + b"\x00" if is_log else _store.prefix_end(table)
+            end = lmdb_format.log_key(0) + b"\x00" if is_log else _storage.prefix_end(table)
             for rows in row_pages(self._read, table, end):
                 yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
-                if table in _store.INDEX_TABLES:
+                if table in _storage.INDEX_TABLES:
                     yield from self._check_index_rows(rows)
-                elif table in _store.DATA_TABLES:
+                elif table in _storage.DATA_TABLES:
                     problems = [data_row_problem(key, value) for key, value in rows if value]
                     yield from [Finding(name, None, problem) for problem in problems if problem]
                 elif table == lmdb_format.RANGES:
@@ -71,7 +71,7 @@ class _LmdbVerifier(Verifier):
         self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
         # If the log has lost its end, `reindex` would forget those records, so this is not a wrong index.
         places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
-        return [Finding("log", place, _store.MISSING) for place in places if place > self.position]
+        return [Finding("log", place, _storage.MISSING) for place in places if place > self.position]
 
     def _subtract_ranges(self, rows: list[Item]) -> None:
         """Subtract each event that some rows of `RANGES` cover from `balance`."""
@@ -82,19 +82,19 @@ class _LmdbVerifier(Verifier):
             # One position beyond the log is enough to upset the balance, however long a wrong range is.
             last = min(lmdb_format.from_bytes(key[-8:]), self.position + 1)
             for position in range(first, last + 1):
-                self.balance -= hash(key[:-8] + _store.pack_u64(position))
+                self.balance -= hash(key[:-8] + _storage.pack_u64(position))
 
     def _check_unused_prefixes(self, table: bytes) -> Iterator[Finding]:
         """Report the first valid row, if any, between a table and the next one."""
         next_table = min(other for other in lmdb_format.TABLES if other > table)
-        for key, value in self._read(Snapshot.rows, _store.prefix_end(table), next_table, 1):
+        for key, value in self._read(Snapshot.rows, _storage.prefix_end(table), next_table, 1):
             if value:
                 yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
 
 
 def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
     """Return the record at a position, if it is readable."""
-    record = lmdb_format.decode_value(snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING)
+    record = lmdb_format.decode_value(snapshot.txn.get(lmdb_format.log_key(position)) or _storage.MISSING)
     return None if isinstance(record, str) else record
 
 
@@ -102,7 +102,7 @@ def data_row_problem(key: bytes, value: bytes) -> str | None:
     """Return the problem of a data row that has a valid checksum, if any."""
     if key == lmdb_format.HEADER_KEY:  # It has no position, and `decode_header` checks it.
         return None
-    return row_problem(_store.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
+    return row_problem(_storage.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
 
 
 def journal_id(snapshot: Snapshot) -> str:

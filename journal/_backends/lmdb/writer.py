@@ -9,7 +9,7 @@ import lmdb
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._backends.lmdb import format as lmdb_format, ranges
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.rewrites import Rewrites, read_plan
@@ -35,11 +35,11 @@ class LmdbBatch(msgspec.Struct):
         link: The hash-chain digest of the record at position `head`.
     """
 
-    pendings: Sequence[_store.Pending]
+    pendings: Sequence[_storage.Pending]
     head: int = 0
     link: bytes = b""
-    results: list[tuple[_store.Pending, _store.Receipt | _store.Conflict | BaseException]] = []
-    writers: dict[_store.SpaceClass, list[_store.Pending]] = {}
+    results: list[tuple[_storage.Pending, _storage.Receipt | _storage.Conflict | BaseException]] = []
+    writers: dict[_storage.SpaceClass, list[_storage.Pending]] = {}
     txn_id: int = 0
     touched: int = 0
     large: list[int] = []
@@ -51,15 +51,15 @@ class LmdbBatch(msgspec.Struct):
         """Apply each write whose `guards` match the current rows, and add the result of every write to `results`."""
         keys: list[bytes] = []
         for pending in self.pendings:
-            if type(write := pending.request) is _store.Write:
+            if type(write := pending.request) is _storage.Write:
                 keys += write.guards
                 if write.records and type(record := write.records[0]) is OperationRecord:
-                    keys.append(_store.STREAMS + record.stream.encode())
+                    keys.append(_storage.STREAMS + record.stream.encode())
         known, changes = snapshot.search(set(keys)), self._changes
         cache: dict[Any, Any] = {}
         for pending in self.pendings:
             write = pending.request
-            if not isinstance(write, _store.Write):
+            if not isinstance(write, _storage.Write):
                 self._flush(snapshot, known)
                 try:
                     write = write.decide(snapshot, cache)
@@ -73,13 +73,13 @@ class LmdbBatch(msgspec.Struct):
                 value = changes.get(key, known.get(key, b""))
                 if not value and not guard:  # Most guards require that a row is absent.
                     continue
-                if guard > _store.EMPTY_STREAM:
+                if guard > _storage.EMPTY_STREAM:
                     actual = lmdb_format.from_bytes(value[:8])
                 else:
-                    actual = _store.sequence_guard(lmdb_format.from_bytes(value[lmdb_format.CONTENT]))
+                    actual = _storage.sequence_guard(lmdb_format.from_bytes(value[lmdb_format.CONTENT]))
                 if actual != guard:
                     self._flush(snapshot, known)
-                    self.results.append((pending, _store.Conflict.of(write, snapshot.get(list(write.guards)))))
+                    self.results.append((pending, _storage.Conflict.of(write, snapshot.get(list(write.guards)))))
                     break
             else:
                 if write.records or write.rows or write.rewrites:
@@ -90,12 +90,12 @@ class LmdbBatch(msgspec.Struct):
                     self._rewrite(snapshot, write.rewrites)
         self._flush(snapshot)
 
-    def _stage(self, write: _store.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> _store.Receipt:
+    def _stage(self, write: _storage.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> _storage.Receipt:
         """Encode and buffer a write for `_flush`."""
         changes, position, link, records = self._changes, self.head, self.link, write.records
         first, head = position + 1, position + len(records)
         for key, content in write.rows:
-            changes[key] = b"" if content is None else lmdb_format.with_checksum(key, _store.pack_u64(head) + content)
+            changes[key] = b"" if content is None else lmdb_format.with_checksum(key, _storage.pack_u64(head) + content)
             if content and len(content) > _LARGE_BYTES:
                 self.large.append(len(changes[key]))
         log = self._log
@@ -108,21 +108,21 @@ class LmdbBatch(msgspec.Struct):
             if type(record) is OperationRecord:
                 sequence = latest.get(record.stream)
                 if sequence is None:
-                    key = _store.STREAMS + record.stream.encode()
+                    key = _storage.STREAMS + record.stream.encode()
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                 sequence = latest[record.stream] = sequence + 1
                 sequences.append(sequence)
                 record = replace(record, sequence=sequence)  # noqa: PLW2901 - as it is stored
-                body = _store.operation_json(position, record) + record.payload_hash
+                body = _storage.operation_json(position, record) + record.payload_hash
                 range_start = range_start or position
                 following = records[position - first + 1] if position < head else None
                 if type(following) is not OperationRecord or following.stream != record.stream:
-                    key = lmdb_format.range_prefix(record.stream) + _store.pack_u64(position)
-                    changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(range_start))
+                    key = lmdb_format.range_prefix(record.stream) + _storage.pack_u64(position)
+                    changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(range_start))
                     range_start = 0
             else:
-                body = _store.encode(record)
+                body = _storage.encode(record)
                 if type(record) is GapRecord:  # It is alone in its write.
                     position = head = record.last
             numbered.append((position, record))
@@ -138,12 +138,12 @@ class LmdbBatch(msgspec.Struct):
             if row is None:
                 changes[key] = b""
             else:
-                changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(row[0]) + row[1])
+                changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(row[0]) + row[1])
         if write.tags:
             for key, position in tag_rows(records, write.tags, first).items():
-                changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
+                changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(position))
         self.head, self.link = head, link
-        return _store.Receipt(write, first, sequences)
+        return _storage.Receipt(write, first, sequences)
 
     def _flush(self, snapshot: Snapshot, known: dict[bytes, bytes] | None = None) -> None:
         """Write the buffered changes to the transaction. If more writes follow, pass their row cache as `known`."""
@@ -177,4 +177,4 @@ class LmdbBatch(msgspec.Struct):
         snapshot.put_rows(values.items())
         self.touched += 2 * len(values) + len(plan.removed)
         for key, position in plan.rows.items():
-            self._changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
+            self._changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(position))

@@ -17,7 +17,7 @@ from journal._backends.rewrites import RewritePlan
 from journal._format.chain import chained_fields
 from journal._format.records import LogRecord, OperationRecord, kind_of
 from journal._format.tables import index_changes, tagged_events
-from journal._store import (
+from journal._storage import (
     STREAMS,
     Conflict,
     KeyRange,

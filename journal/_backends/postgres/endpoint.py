@@ -26,7 +26,7 @@ from journal._backends.postgres.snapshot import SnapshotVerifier, TransactionRea
 from journal._backends.postgres.url import parse_url
 from journal._backends.verify import LogItem
 from journal._format.records import Header, MoveRow, OperationRecord
-from journal._store import LOG_SECRET_KEY, MOVE_KEY, OPEN, Row, encode, pack_u64
+from journal._storage import LOG_SECRET_KEY, MOVE_KEY, OPEN, Row, encode, pack_u64
 from journal.errors import JournalBusyError
 from journal.values import Finding
 

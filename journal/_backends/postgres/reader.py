@@ -10,7 +10,7 @@ from typing import Any, Final
 from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, load_operations, load_row
 from journal._format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
-from journal._store import (
+from journal._storage import (
     EPOCHS,
     MISSING,
     PAGE_BYTES_MAX,

@@ -27,7 +27,7 @@ from journal._backends.postgres.reader import Query, encode_query, query_for_key
 from journal._backends.postgres.session import Reply, ServerSession, Version, Witness, split_results
 from journal._backends.postgres.shared_reads import SharedReads
 from journal._format.records import OperationRecord, StepRecord, StoredEffectEvent
-from journal._store import CURSORS, EPOCHS, KeyRange, Receipt, Write, encode, key_range
+from journal._storage import CURSORS, EPOCHS, KeyRange, Receipt, Write, encode, key_range
 
 AGE_SECONDS_MAX: Final = 0.05
 """How old a consumer's answer may be. It leaves time for a commit that waits for a slow disk or a distant standby."""

@@ -26,7 +26,7 @@ from journal._backends.postgres.url import Address
 from journal._format import records
 from journal._format.records import FORMAT_VERSION, LEVEL, Header, MoveRow
 from journal._format.tables import RESERVED_TABLES
-from journal._store import MOVE_KEY
+from journal._storage import MOVE_KEY
 from journal.errors import JournalBusyError, JournalUnavailableError, UnsupportedFormatError
 
 SCHEMA_VERSION: Final = 6

@@ -16,7 +16,7 @@ from journal._backends.postgres.reader import HEAD_QUERY, QueryReader, encode_qu
 from journal._backends.postgres.session import READ, READ_UNCONFIRMED, ServerSession, Witness, decode_reply
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, record_problem, row_problem
 from journal._format.records import OperationRecord
-from journal._store import DATA_TABLES, INDEX_TABLES, STREAMS, KeyRange, Row, pack_u64, scan_all
+from journal._storage import DATA_TABLES, INDEX_TABLES, STREAMS, KeyRange, Row, pack_u64, scan_all
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Finding
 

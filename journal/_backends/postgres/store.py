@@ -29,7 +29,17 @@ from journal._backends.postgres.url import parse_url
 from journal._backends.postgres.writer import Writer
 from journal._backends.transfer import check_usable
 from journal._format.records import RestoredRow
-from journal._store import CLOSED, BatchReader, KeyRange, OwnerStatus, Pending, Reader, Store, prefix_end, read_restored
+from journal._storage import (
+    CLOSED,
+    BatchReader,
+    KeyRange,
+    OwnerStatus,
+    Pending,
+    Reader,
+    Store,
+    prefix_end,
+    read_restored,
+)
 from journal._support import processes
 from journal.errors import JournalError
 from journal.values import Finding

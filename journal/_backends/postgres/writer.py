@@ -40,7 +40,7 @@ from journal._backends.postgres.recent import RecentReads
 from journal._backends.postgres.session import COMMIT, ServerSession, Version, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
 from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
-from journal._store import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
+from journal._storage import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
 from journal.errors import JournalBusyError, JournalClosedError, JournalFullError, JournalUnavailableError
 
 _BATCH_WRITES_MAX: Final = 256

@@ -14,7 +14,7 @@ from typing import NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import EventScheduler, EventSettler, Feed
 from journal._consumers.concurrent.saver import Saver
@@ -269,7 +269,7 @@ class Coordinator:
         if cursor.row.cursor < self._scheduler.read_through:
             yield from self._feed.check_not_compacted()
         positions = yield from Read(partial(deferred.read_positions, kind=DEFERRED_EVENTS, name=cursor.name))
-        while page := (yield from Read(lambda _: list(islice(positions, _store.PAGE_RECORDS)), is_long=True)):
+        while page := (yield from Read(lambda _: list(islice(positions, _storage.PAGE_RECORDS)), is_long=True)):
             cursor.check_not_stopping()
             yield from self._feed.add_again([each for each in page if self._actions.is_wanted(each, cursor.row.cursor)])
             self._saver.delete_leftovers(each for each in page if not self._scheduler.is_deferred(each))

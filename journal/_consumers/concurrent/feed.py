@@ -8,7 +8,7 @@ from collections.abc import Hashable, Iterable
 from functools import partial
 from typing import Final, TypeAlias
 
-from journal import _store
+from journal import _storage
 from journal._consumers.events.concurrent_source import ConcurrentSource
 from journal._consumers.events.effect_calls import ConsumerItem, ConsumerWork
 from journal._consumers.progress.ownership import OwnedCursor
@@ -91,8 +91,8 @@ class Feed:
         """Give the scheduler some events that the walk has passed, unless it has them or they are gone."""
         scheduler = self._scheduler
         missing = [each for each in positions if each <= scheduler.last_added and not scheduler.is_unsettled(each)]
-        for start in range(0, len(missing), _store.PAGE_RECORDS):
-            read = partial(self._source.read_at, missing[start : start + _store.PAGE_RECORDS])
+        for start in range(0, len(missing), _storage.PAGE_RECORDS):
+            read = partial(self._source.read_at, missing[start : start + _storage.PAGE_RECORDS])
             for work in (yield from Read(read, is_long=True)):
                 key = yield from self.find_key(work)
                 scheduler.add_deferred(work.committed.position, key)

@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from journal import _store, errors
+from journal import _storage, errors
 from journal._codec.keys import check_name, encode_key, encoded_key_text
 from journal._commands import endings, execution
 from journal._core import holds, requests
@@ -55,7 +55,7 @@ class ConsumerCommand:
         *,
         consumer: str,
         fence: bytes,
-        on_missing_event: Callable[[int, _store.Reader], None],
+        on_missing_event: Callable[[int, _storage.Reader], None],
     ) -> None:
         self._name = check_name(item.name, "the name of an Execute", OP_ID_BYTES_MAX)
         if item.on_refused is not None:
@@ -76,7 +76,7 @@ class ConsumerCommand:
         self._consumer = consumer
         self._fence = fence
         self._on_missing_event = on_missing_event
-        self._event_key = _store.identity_key(event.stream, event.epoch, event.op_id)
+        self._event_key = _storage.identity_key(event.stream, event.epoch, event.op_id)
 
         key = event.effect_key(COMMAND_KEY_PART, self._name)
         self.intent = Intent(key, item.command, on_permanent_failure=item.on_refused)
@@ -84,7 +84,7 @@ class ConsumerCommand:
         self._refusal_key = encode_key(event.effect_key(REFUSAL_KEY_PART, self._name))
         self._ending_rows = [*step_row_keys(self.encoded_key), *step_row_keys(self._refusal_key)]
         self._status: EffectEnding | Unsettled | None = None  # as it was last read
-        self._restore_row: _store.Row | None = None  # read together with the status
+        self._restore_row: _storage.Row | None = None  # read together with the status
 
     def repeats(self, first: object) -> bool:
         other = first._call if isinstance(first, ConsumerCommand) else None  # noqa: SLF001 - our own class
@@ -96,7 +96,7 @@ class ConsumerCommand:
         return True
 
     def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
-        keys = [_store.RESTORED_KEY, *self._ending_rows]
+        keys = [_storage.RESTORED_KEY, *self._ending_rows]
         self._restore_row, *rows = yield from requests.Read(lambda reader: reader.get(keys))
         self._status = self._status_from(*rows)
         return self._status
@@ -118,10 +118,10 @@ class ConsumerCommand:
 
     def _status_from(
         self,
-        success: _store.Row | None,
-        pruned_success: _store.Row | None,
-        refusal: _store.Row | None,
-        pruned_refusal: _store.Row | None,
+        success: _storage.Row | None,
+        pruned_success: _storage.Row | None,
+        refusal: _storage.Row | None,
+        pruned_refusal: _storage.Row | None,
     ) -> EffectEnding | Unsettled:
         step = success or refusal
         ending = None if step is None else endings.decode(step.record)
@@ -150,7 +150,7 @@ class ConsumerCommand:
         """Store the command's events or its refusal. Return `None` if the caller has to read how it has ended."""
         logged = None
         if self._restore_row is not None:
-            if not _store.decode_row(self._restore_row, RestoredRow).confirmed_at:
+            if not _storage.decode_row(self._restore_row, RestoredRow).confirmed_at:
                 return self._waiting_for_restore()
             logged = yield from requests.Read(self._read_logged_ending)
             is_held = partial(holds.is_held, stream=self._event.stream, consumer=self._consumer)
@@ -199,9 +199,9 @@ class ConsumerCommand:
         return None
 
     def _store_refusal(self, text: str) -> requests.Steps[None]:
-        write = _store.Write(self._guards(), [self._ending(self._refusal_key, text)])
+        write = _storage.Write(self._guards(), [self._ending(self._refusal_key, text)])
         result = yield from write
-        if isinstance(result, _store.Conflict):
+        if isinstance(result, _storage.Conflict):
             raise execution.GuardError(result.failed(write.guards))
 
     def _ending(self, encoded_key: bytes, refusal: str | None = None) -> StepRecord:
@@ -213,7 +213,7 @@ class ConsumerCommand:
         """Return what must still hold when the command's ending is committed."""
         guards = dict.fromkeys(self._ending_rows, 0)
         # A failover may lose an ending after we have found none. We must then wait for the old logs to tell which.
-        guards[_store.RESTORED_KEY] = 0 if self._restore_row is None else self._restore_row.position
+        guards[_storage.RESTORED_KEY] = 0 if self._restore_row is None else self._restore_row.position
         if self._event_key:
             guards[self._event_key] = self._event.position
         if self._fence:
@@ -228,7 +228,7 @@ class ConsumerCommand:
             yield from requests.Read(partial(self._on_missing_event, self._event.position))
             self._event_key = b""  # A failover has lost the event, so the rules for a restore apply.
 
-    def _read_logged_ending(self, reader: _store.Reader) -> Literal["refused", "succeeded"] | None:
+    def _read_logged_ending(self, reader: _storage.Reader) -> Literal["refused", "succeeded"] | None:
         """Return how the old logs show the command to have ended, if a restore has lost that."""
         texts = map(encoded_key_text, (self._refusal_key, self.encoded_key))
         refusal, success = reader.get([endings.logged_ending_key(text) for text in texts])

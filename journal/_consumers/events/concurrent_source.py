@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from journal import _store
+from journal import _storage
 from journal._consumers.events.effect_calls import ConsumerWork
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import ConsumerEffects, RetriedEffects, keys_of
@@ -34,11 +34,11 @@ class ConcurrentSource(JournalSource):
         """Let the next search start after an event that this one has not returned."""
         self.last_read = position
 
-    def seek_again(self, through: int, check: Callable[[_store.Reader], object]) -> requests.Steps[None]:
+    def seek_again(self, through: int, check: Callable[[_storage.Reader], object]) -> requests.Steps[None]:
         """Add the events after `position`, up to `through`. `check` is a read that shares the round trip."""
         yield from self._search(self.position, through, check)
 
-    def read_at(self, positions: list[int], reader: _store.Reader) -> list[ConsumerWork]:
+    def read_at(self, positions: list[int], reader: _storage.Reader) -> list[ConsumerWork]:
         """Return the events at some positions, unless they are gone. One that cannot be decoded has a `failure`."""
         work_items: list[ConsumerWork] = []
         for envelope in resolutions.readable_envelopes(reader, self._options.stream, positions):
@@ -48,12 +48,12 @@ class ConcurrentSource(JournalSource):
                 work_items.append(Work(envelope, failure=error))
         return work_items
 
-    def read_in_turn(self, position: int, reader: _store.Reader) -> ConsumerWork | None:
+    def read_in_turn(self, position: int, reader: _storage.Reader) -> ConsumerWork | None:
         """Act like `read_at` for an event that is about to start, which also needs its unfinished effects."""
         # An operator may have confirmed the restore since our last search. With the old row, this event would stop at a
         # logged success that the operator has just allowed it to pass.
         if self._ctx.store.is_restored:
-            self._restore = _store.read_restored(reader)
+            self._restore = _storage.read_restored(reader)
         found = self.read_at([position], reader)
         if not found:
             return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._effects import ledger
 from journal._effects.reading import read_events
 from journal._format.records import INTENT, RELEASED, VIA_RECONCILE, StoredEffectEvent
@@ -34,7 +34,7 @@ def is_suspect(entry: StoredEffectEvent) -> bool:
     return entry.phase is RELEASED and (has_exited or entry.reason == ledger.OWNER_DEAD)
 
 
-def is_crashing(reader: _store.Reader, entry: StoredEffectEvent) -> bool:
+def is_crashing(reader: _storage.Reader, entry: StoredEffectEvent) -> bool:
     """Return whether a suspect effect was repeated, and that attempt has no outcome either."""
     state = ledger.read_effect(reader, entry.key) if is_suspect(entry) else None
     history = [row.record for row in read_events(reader, state)] if state else []

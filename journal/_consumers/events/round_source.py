@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from journal import _store
+from journal import _storage
 from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerWork
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import UnfinishedEffects
@@ -88,7 +88,7 @@ class RoundSource(CursorSource):
         store = self._ctx.store
         positions = deferred.read_positions(store, DEFERRED_EVENTS, self._consumer, after, through)
         while True:
-            page = list(islice(positions, _store.PAGE_RECORDS))
+            page = list(islice(positions, _storage.PAGE_RECORDS))
             # Check the cursor after reading the rows, not before. An operator's rewind deletes them, and if it came
             # between the check and the read, we would take the missing events for settled and lose their effects.
             self._cursor.check(store)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from journal import _store, errors
+from journal import _storage, errors
 from journal._consumers.events import conditions, declarations
 from journal._consumers.events.command_calls import ConsumerCommand
 from journal._consumers.events.effect_calls import ConsumerEffect, ConsumerItem, ConsumerWork
@@ -68,7 +68,7 @@ class JournalSource:
         self._ctx = ctx
         self._hooks = hooks
         self._options = options
-        self._reader: _store.Reader = ctx.store
+        self._reader: _storage.Reader = ctx.store
         self._unfinished = unfinished
         self._unfinished_keys: dict[object, list[bytes]] | None = None  # They are read with the first page of a search.
         self._pages: Iterator[list[Committed]] = iter(())
@@ -84,7 +84,7 @@ class JournalSource:
         return self.last_read
 
     def _search(
-        self, cursor: int, through: int, check: Callable[[_store.Reader], object] | None = None
+        self, cursor: int, through: int, check: Callable[[_storage.Reader], object] | None = None
     ) -> requests.Steps[int]:
         ctx = self._ctx
         stream = self._options.stream
@@ -94,14 +94,14 @@ class JournalSource:
         # One round trip fetches what the usual walk needs. `reader` then answers those reads from memory.
         first_read = reading.Scan(ctx.store, stream, max(cursor, 0), size=size).next_read(limit)
         waiting = partial(outbox.first_page, start=ctx.outbox_start)
-        reads: list[Callable[[_store.Reader], object]] = [waiting, *cursor_reads(stream), first_read]
+        reads: list[Callable[[_storage.Reader], object]] = [waiting, *cursor_reads(stream), first_read]
         reads += self._unfinished.first_reads()
         if check is not None:
             reads.append(check)
         if self._recovery_deadline is not None:
             reads.append(polling.has_timers)
         origin = ctx.store.recent() if self._is_watched else ctx.store
-        reader = yield from requests.Read(lambda _: _store.read_ahead(origin, *reads))
+        reader = yield from requests.Read(lambda _: _storage.read_ahead(origin, *reads))
         if self._recovery_deadline is not None and (yield from requests.Read(lambda _: polling.has_timers(reader))):
             yield from polling.fire_before_recovery(ctx, self._hooks, self._recovery_deadline)
             reader = ctx.store  # What was read ahead lacks the events of the timers.
@@ -203,7 +203,7 @@ class JournalSource:
         call.consumer = self._consumer
         call.fence = fence
         call.event = committed
-        call.event_key = _store.identity_key(committed.stream, committed.epoch, committed.op_id)
+        call.event_key = _storage.identity_key(committed.stream, committed.epoch, committed.op_id)
         call.on_missing_event = _raise_unless_lost
         call.is_undeclared = declarations.is_undeclared(intent)
         if work.handled_keys:
@@ -223,9 +223,9 @@ class JournalSource:
         if not effects:
             return
         try:
-            read = requests.Read(lambda store: store.get(keys), is_long=len(keys) > _store.PAGE_RECORDS)
+            read = requests.Read(lambda store: store.get(keys), is_long=len(keys) > _storage.PAGE_RECORDS)
             # This runs for each settled event, where `yield from` would add about 1% to the work.
-            rows: list[_store.Row | None] = yield read
+            rows: list[_storage.Row | None] = yield read
         except errors.CorruptRecordError:  # The affected effect raises it again in its turn.
             return
         for index, effect in enumerate(effects):
@@ -259,7 +259,7 @@ class JournalSource:
             yield requests.Callback(self._options.progress, (Cursor(cursor), head))
 
 
-def _raise_unless_lost(position: int, reader: _store.Reader) -> None:
+def _raise_unless_lost(position: int, reader: _storage.Reader) -> None:
     if surviving_cursor(reader, position, reader.head()) == position:
         problem = (
             f"the event at position {position} was deleted after this call had read it, so its effects cannot run. "

@@ -18,7 +18,7 @@ from itertools import chain
 from operator import methodcaller
 from typing import Final
 
-from journal import _store, errors
+from journal import _storage, errors
 from journal._codec.keys import decode_key, encode_key
 from journal._consumers.events.crashes import is_suspect
 from journal._consumers.events.effect_calls import ConsumerWork
@@ -34,7 +34,9 @@ _UNFINISHED: Final = (records.INTENT, records.RELEASED, records.FAILED)
 _UNFINISHED_TABLES: Final = (ledger.phase_prefix(records.INTENT), ledger.phase_prefix(records.FAILED))
 _FEW_EFFECTS: Final = 8
 """Up to this many unfinished effects are cheaper to read than to search."""
-_READ_FEW: Final = [methodcaller("scan", table, _store.prefix_end(table), _FEW_EFFECTS) for table in _UNFINISHED_TABLES]
+_READ_FEW: Final = [
+    methodcaller("scan", table, _storage.prefix_end(table), _FEW_EFFECTS) for table in _UNFINISHED_TABLES
+]
 _RECENT_RECORDS: Final = 64
 """With more unfinished effects, a walk that starts this near the head searches the log for its own."""
 _FAILURES_PER_EVENT: Final = 16
@@ -51,11 +53,11 @@ class UnfinishedEffects:
         self._on_orphaned = on_orphaned
         self._consumer = consumer
 
-    def first_reads(self) -> Sequence[Callable[[_store.Reader], object]]:
+    def first_reads(self) -> Sequence[Callable[[_storage.Reader], object]]:
         """Return the reads with which `read` starts, for `read_ahead`."""
         return () if self._on_orphaned == "ignore" else _READ_FEW
 
-    def read(self, stream: str | None, first: int, head: int, reader: _store.Reader) -> dict[object, list[bytes]]:
+    def read(self, stream: str | None, first: int, head: int, reader: _storage.Reader) -> dict[object, list[bytes]]:
         """Return the encoded keys of the effects that may be orphaned, by event.
 
         An event appears under its position, under `(stream, epoch, op_id)`, or under both. Those before position
@@ -78,7 +80,7 @@ class UnfinishedEffects:
                     return decode_key(key)
         return None
 
-    def _possible_orphans(self, rows: Iterator[_store.Row]) -> list[records.StoredEffectEvent]:
+    def _possible_orphans(self, rows: Iterator[_storage.Row]) -> list[records.StoredEffectEvent]:
         """Return the last record of each effect for which `_stops_walk` may be true."""
         if self._on_orphaned == "ignore":
             return []
@@ -99,7 +101,7 @@ class UnfinishedEffects:
             return False
         return entry.phase in _UNFINISHED and ledger.may_have_happened(entry)
 
-    def _is_foreign(self, encoded_key: bytes, reader: _store.Reader) -> bool:
+    def _is_foreign(self, encoded_key: bytes, reader: _storage.Reader) -> bool:
         """Return whether an effect was last attempted by another consumer, whose cursor still exists."""
         with contextlib.suppress(errors.CorruptRecordError):
             state = ledger.read_effect(reader, encoded_key)
@@ -114,10 +116,10 @@ class ConsumerEffects(UnfinishedEffects):
     `read` also sets `last_suspect` to the position of the last event that may end the process.
     """
 
-    def first_reads(self) -> Sequence[Callable[[_store.Reader], object]]:
+    def first_reads(self) -> Sequence[Callable[[_storage.Reader], object]]:
         return _READ_FEW
 
-    def _possible_orphans(self, rows: Iterator[_store.Row]) -> list[records.StoredEffectEvent]:
+    def _possible_orphans(self, rows: Iterator[_storage.Row]) -> list[records.StoredEffectEvent]:
         entries = [row.record for row in rows if row.problem is None]
         suspects = [each.event_position for each in entries if is_suspect(each) and each.consumer == self._consumer]
         self.last_suspect = max(suspects, default=0)
@@ -152,10 +154,10 @@ class RetriedEffects(ConsumerEffects):
     _read_through = 0
     _expires_at = 0
 
-    def first_reads(self) -> Sequence[Callable[[_store.Reader], object]]:
+    def first_reads(self) -> Sequence[Callable[[_storage.Reader], object]]:
         return ()
 
-    def read(self, stream: str | None, first: int, head: int, reader: _store.Reader) -> dict[object, list[bytes]]:
+    def read(self, stream: str | None, first: int, head: int, reader: _storage.Reader) -> dict[object, list[bytes]]:
         restored_at = self._ctx.store.restored_at
         # A failover since our last scan may have lost an outcome, which makes its effect unfinished again. The cache
         # would lack that orphan, and we could repeat it under a new key.
@@ -164,7 +166,7 @@ class RetriedEffects(ConsumerEffects):
             self._keys = _keys_by_event(ledger.scan_phases(reader, records.INTENT, records.FAILED))
             self._restored_at = restored_at
             # Only another scan removes the keys of finished effects. By then, it costs less than reading the log.
-            self._expires_at = head + 2 * (len(self._keys) + _store.PAGE_RECORDS)
+            self._expires_at = head + 2 * (len(self._keys) + _storage.PAGE_RECORDS)
         else:
             for event, keys in _keys_by_event(_records_between(reader, self._read_through, head)).items():
                 self._keys[event] = list({*self._keys.get(event, ()), *keys})
@@ -177,7 +179,7 @@ def keys_of(event: Committed, keys: dict[object, list[bytes]]) -> list[bytes]:
     return keys.get(event.position, []) + keys.get((event.stream, event.epoch, event.op_id), [])
 
 
-def _keys_by_event(rows: Iterable[_store.Row]) -> dict[object, list[bytes]]:
+def _keys_by_event(rows: Iterable[_storage.Row]) -> dict[object, list[bytes]]:
     """Return the keys of unfinished records. One may have finished since, so `find_orphan` reads its state again."""
     keys: dict[object, list[bytes]] = defaultdict(list)
     for row in rows:
@@ -192,17 +194,17 @@ def _add_key(keys: dict[object, list[bytes]], entry: records.StoredEffectEvent) 
     keys[identity].append(entry.key)
 
 
-def _records_between(reader: _store.Reader, after: int, through: int) -> Iterable[_store.Row]:
-    while after < through and (page := reader.read_log(after, min(through - after, _store.PAGE_RECORDS))):
+def _records_between(reader: _storage.Reader, after: int, through: int) -> Iterable[_storage.Row]:
+    while after < through and (page := reader.read_log(after, min(through - after, _storage.PAGE_RECORDS))):
         yield from page
         after = page[-1].position
 
 
-def _read_last_records(stream: str | None, first: int, head: int, reader: _store.Reader) -> Iterator[_store.Row]:
+def _read_last_records(stream: str | None, first: int, head: int, reader: _storage.Reader) -> Iterator[_storage.Row]:
     """Yield the last records of some effects, including the unfinished ones of a stream's events from `first` on."""
-    reader = _store.read_ahead(reader, *_READ_FEW)
+    reader = _storage.read_ahead(reader, *_READ_FEW)
     pages = [read(reader) for read in _READ_FEW]
-    has_read_all = all(not page or isinstance(page, _store.LastPage) for page in pages)
+    has_read_all = all(not page or isinstance(page, _storage.LastPage) for page in pages)
     if has_read_all:
         yield from chain(*pages)
     elif (found := _search_log(stream, first, head, reader)) is not None:
@@ -211,15 +213,15 @@ def _read_last_records(stream: str | None, first: int, head: int, reader: _store
         yield from ledger.scan_phases(reader, records.INTENT, records.FAILED)
 
 
-def _has_failures(count: int, reader: _store.Reader) -> bool:
+def _has_failures(count: int, reader: _storage.Reader) -> bool:
     """Return whether at least `count` effects are known to have failed, without reading their records."""
     table = ledger.phase_prefix(records.FAILED)
     with contextlib.suppress(errors.CorruptRecordError):
-        return len(reader.locate([(table, _store.prefix_end(table))], count)[0]) == count
+        return len(reader.locate([(table, _storage.prefix_end(table))], count)[0]) == count
     return False
 
 
-def _search_log(stream: str | None, first: int, head: int, reader: _store.Reader) -> Iterable[_store.Row] | None:
+def _search_log(stream: str | None, first: int, head: int, reader: _storage.Reader) -> Iterable[_storage.Row] | None:
     """Find the records for `_read_last_records` in the rest of the log. Return `None` if that costs too much."""
     distance = head - first
     if distance >= _RECENT_RECORDS and not _has_failures(distance, reader):
@@ -235,10 +237,10 @@ def _search_log(stream: str | None, first: int, head: int, reader: _store.Reader
     effect_rows = [row for row in recent if isinstance(row.record, records.StoredEffectEvent)]
     latest = {row.record.key: row for row in effect_rows if row.record.phase is not records.LATE}
     scans = [partial(named_after, each, table) for each in operations for table in _UNFINISHED_TABLES]
-    return chain(latest.values(), *_store.read_together(reader, *scans))
+    return chain(latest.values(), *_storage.read_together(reader, *scans))
 
 
-def named_after(operation: records.OperationRecord, table: bytes, reader: _store.Reader) -> list[_store.Row]:
+def named_after(operation: records.OperationRecord, table: bytes, reader: _storage.Reader) -> list[_storage.Row]:
     """Read the effects in a table whose keys start with an event's identity, as far as a row's key holds that."""
-    prefix = encode_key((operation.stream, operation.epoch, operation.op_id[: _store.NAME_BYTES_MAX]))
-    return list(_store.scan_all(reader, table + prefix[: _store.NAME_BYTES_MAX]))
+    prefix = encode_key((operation.stream, operation.epoch, operation.op_id[: _storage.NAME_BYTES_MAX]))
+    return list(_storage.scan_all(reader, table + prefix[: _storage.NAME_BYTES_MAX]))

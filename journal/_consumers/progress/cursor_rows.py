@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers.progress.deferred import Rows
 from journal._consumers.progress.failures import after_progress
 from journal._core.requests import Context, CursorChangedError, CursorLostError, Steps
@@ -48,7 +48,7 @@ class CursorView(ABC):
         """Save a new cursor, unless another process has just created it."""
 
     @abstractmethod
-    def check(self, reader: _store.Reader) -> object:
+    def check(self, reader: _storage.Reader) -> object:
         """Raise `RoundAbortedError` if the call can no longer continue from `position`."""
 
     def check_no_failover(self) -> None:
@@ -67,7 +67,7 @@ class CursorView(ABC):
     def _save(self, row: CursorRow) -> Steps[None]:
         """Save the result of a round. Raise `RoundAbortedError` as `check` does."""
 
-    def read(self, reader: _store.Reader) -> CursorRow | None:
+    def read(self, reader: _storage.Reader) -> CursorRow | None:
         """Read the cursor's row."""
         return read_row(reader, self.name)
 
@@ -102,18 +102,18 @@ class CursorView(ABC):
         """
         old = self.row
 
-        def commit(outcome: _store.Write) -> Steps[_store.Receipt | _store.Conflict]:
+        def commit(outcome: _storage.Write) -> Steps[_storage.Receipt | _storage.Conflict]:
             early_save = _EarlySave(old, after_progress(self._ctx, old, position))
             self._early_save = early_save
-            result = yield from _store.Decision(partial(self._add_early_save, outcome, early_save))
-            early_save.is_stored = isinstance(result, _store.Receipt) and result.write.answer is early_save
+            result = yield from _storage.Decision(partial(self._add_early_save, outcome, early_save))
+            early_save.is_stored = isinstance(result, _storage.Receipt) and result.write.answer is early_save
             return result
 
         progress.commit_success = commit
 
     def _add_early_save(
-        self, outcome: _store.Write, early_save: _EarlySave, reader: _store.Reader, _: object
-    ) -> _store.Write:
+        self, outcome: _storage.Write, early_save: _EarlySave, reader: _storage.Reader, _: object
+    ) -> _storage.Write:
         """Return an outcome's write, with the cursor's row if that is safe. Otherwise the ordinary save decides."""
         try:
             is_unchanged = self.read(reader) == early_save.old
@@ -124,7 +124,7 @@ class CursorView(ABC):
         # effect instead, the outcome's own guard rejects the whole write.
         if not is_unchanged or self._restored_at != self._ctx.store.restored_at:
             return outcome
-        rows = [*outcome.rows, (self.key, _store.encode(early_save.new))]
+        rows = [*outcome.rows, (self.key, _storage.encode(early_save.new))]
         return replace(outcome, rows=rows, answer=early_save)
 
     def adopt_early_save(self, found: CursorRow | None = None) -> None:
@@ -162,19 +162,19 @@ class CursorView(ABC):
         if new == old and not rows:
             return True
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
-            write = self._write(new, rows) if self.read(reader) == old else _store.Write()
+        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
+            write = self._write(new, rows) if self.read(reader) == old else _storage.Write()
             return replace(write, restored_at=self._restored_at)
 
-        result = yield from _store.Decision(decide)
-        return isinstance(result, _store.Receipt) and bool(result.write.rows)
+        result = yield from _storage.Decision(decide)
+        return isinstance(result, _storage.Receipt) and bool(result.write.rows)
 
-    def _write(self, row: CursorRow, rows: Rows | None = None) -> _store.Write:
+    def _write(self, row: CursorRow, rows: Rows | None = None) -> _storage.Write:
         # A cursor may have to advance before a full journal can be compacted. New rows free nothing, and could use up
         # the space that is kept for that.
         adds_rows = any(value is not None for _, value in rows or ())
-        space_class = _store.SpaceClass.NEW_WORK if adds_rows else _store.SpaceClass.CLEANUP
-        return _store.Write(rows=[(self.key, _store.encode(row)), *(rows or ())], space_class=space_class)
+        space_class = _storage.SpaceClass.NEW_WORK if adds_rows else _storage.SpaceClass.CLEANUP
+        return _storage.Write(rows=[(self.key, _storage.encode(row)), *(rows or ())], space_class=space_class)
 
 
 class _EarlySave(msgspec.Struct):

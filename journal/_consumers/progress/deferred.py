@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._core.requests import Read, Steps
 from journal._core.rows import get_all
 from journal._format.packing import name_key
@@ -37,57 +37,59 @@ Rows = list[tuple[bytes, bytes | None]]
 
 def row_key(kind: bytes, name: str, position: int) -> bytes:
     """Return the key of an event's row."""
-    return kind + name_key(name) + _store.pack_u64(position)
+    return kind + name_key(name) + _storage.pack_u64(position)
 
 
-def _scan(reader: _store.Reader, kind: bytes, name: str, after: int, through: int) -> Iterator[tuple[int, _store.Row]]:
-    rows = _store.scan_range(reader, row_key(kind, name, after + 1), row_key(kind, name, through) + b"\x00")
-    return ((int.from_bytes(row.key[-8:]), row) for row in _store.checked(rows))
+def _scan(
+    reader: _storage.Reader, kind: bytes, name: str, after: int, through: int
+) -> Iterator[tuple[int, _storage.Row]]:
+    rows = _storage.scan_range(reader, row_key(kind, name, after + 1), row_key(kind, name, through) + b"\x00")
+    return ((int.from_bytes(row.key[-8:]), row) for row in _storage.checked(rows))
 
 
 def read_positions(
-    reader: _store.Reader, kind: bytes, name: str, after: int = 0, through: int = sys.maxsize
+    reader: _storage.Reader, kind: bytes, name: str, after: int = 0, through: int = sys.maxsize
 ) -> Iterator[int]:
     """Yield the positions of a cursor's rows of one kind, in order."""
     return (position for position, _ in _scan(reader, kind, name, after, through))
 
 
 def read_failures(
-    reader: _store.Reader, name: str, row: CursorRow, after: int = 0, through: int = sys.maxsize
+    reader: _storage.Reader, name: str, row: CursorRow, after: int = 0, through: int = sys.maxsize
 ) -> Iterator[tuple[int, FailedRow]]:
     """Yield the position and the row of a cursor's failed events, in order."""
     if row.read_through is not None:
         for position, stored in _scan(reader, FAILED_EVENTS, name, after, through):
-            yield position, _store.decode_row(stored, FailedRow)
+            yield position, _storage.decode_row(stored, FailedRow)
 
 
-def read_failure(reader: _store.Reader, name: str, row: CursorRow, position: int) -> FailedRow | None:
+def read_failure(reader: _storage.Reader, name: str, row: CursorRow, position: int) -> FailedRow | None:
     """Return the row of one event, if it has failed."""
     if row.read_through is None or not 0 < position <= sys.maxsize:
         return None
-    return _store.read_value(reader, row_key(FAILED_EVENTS, name, position), FailedRow)
+    return _storage.read_value(reader, row_key(FAILED_EVENTS, name, position), FailedRow)
 
 
-def has_passed(reader: _store.Reader, name: str, row: CursorRow, position: int) -> bool:
+def has_passed(reader: _storage.Reader, name: str, row: CursorRow, position: int) -> bool:
     """Return whether a consumer has settled or skipped an event, and so will not read it again by itself."""
     return not unpassed(reader, name, row, [position])
 
 
-def unpassed(reader: _store.Reader, name: str, row: CursorRow, positions: Iterable[int]) -> set[int]:
+def unpassed(reader: _storage.Reader, name: str, row: CursorRow, positions: Iterable[int]) -> set[int]:
     """Return the positions for which `has_passed` is false."""
     later = {position for position in positions if position > row.cursor}
     keys = {row_key(DEFERRED_EVENTS, name, each): each for each in later if each <= row.last_read}
     return later.difference(keys[key] for key, deferral in get_all(reader, keys).items() if deferral is None)
 
 
-def unpassed_events(reader: _store.Reader, name: str, stream: str, after: int = 0) -> Iterator[int]:
+def unpassed_events(reader: _storage.Reader, name: str, stream: str, after: int = 0) -> Iterator[int]:
     """Yield the positions of a stream's events after a position that the reader of a saved cursor has not passed."""
     if row := cursors.read_row(reader, name):
         for page in Scan(reader, stream, max(after, row.cursor)).remaining(sys.maxsize):
             yield from (event.position for event in page if not has_passed(reader, name, row, event.position))
 
 
-def settled_through(reader: _store.Reader, name: str, row: CursorRow, cursor: int) -> int:
+def settled_through(reader: _storage.Reader, name: str, row: CursorRow, cursor: int) -> int:
     """Move a position past the events that are known to have settled."""
     read_through = max(row.read_through or 0, cursor)
     first_deferred = next(read_positions(reader, DEFERRED_EVENTS, name, cursor, read_through), None)
@@ -97,42 +99,42 @@ def settled_through(reader: _store.Reader, name: str, row: CursorRow, cursor: in
 def delete_void_rows(name: str) -> Steps[None]:
     """Delete the rows of a cursor that has no `read_through`, or that no longer exists."""
     prefixes = [kind + name_key(name) for kind in (DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS)]
-    ranges = [(prefix, _store.prefix_end(prefix)) for prefix in prefixes]
+    ranges = [(prefix, _storage.prefix_end(prefix)) for prefix in prefixes]
 
-    def read_keys(reader: _store.Reader) -> list[bytes]:
+    def read_keys(reader: _storage.Reader) -> list[bytes]:
         keys = [key for found in reader.locate(ranges, ROWS_PER_COMMIT) for key in found]
         row = cursors.read_row(reader, name) if keys else None
         return keys if row is None or row.read_through is None else []
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
-        return _store.Write(rows=[(key, None) for key in read_keys(reader)], space_class=_store.SpaceClass.CLEANUP)
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
+        return _storage.Write(rows=[(key, None) for key in read_keys(reader)], space_class=_storage.SpaceClass.CLEANUP)
 
     while (yield from Read(read_keys, is_long=True)):
-        yield _store.Decision(decide)
+        yield _storage.Decision(decide)
 
 
-def end_delays(reader: _store.Reader, name: str, row: CursorRow, position: int | None) -> Rows:
+def end_delays(reader: _storage.Reader, name: str, row: CursorRow, position: int | None) -> Rows:
     """Return the rows that end the `RetryAfter` of one failed event, or of all."""
     span = () if position is None else (position - 1, position)
     rows: Rows = []
     for failed_at, failed in read_failures(reader, name, row, *span):
         if failed.failure.not_before:
             ended = replace(failed, failure=replace(failed.failure, not_before=0))
-            rows.append((row_key(FAILED_EVENTS, name, failed_at), _store.encode(ended)))
+            rows.append((row_key(FAILED_EVENTS, name, failed_at), _storage.encode(ended)))
     return rows
 
 
-def erase_errors(at: int, reader: _store.Reader, _: object) -> _store.Write:
+def erase_errors(at: int, reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that removes the text of each consumer's errors, which can quote any stream."""
     rows: Rows = []
     names = set()
-    for stored in _store.scan_all(reader, FAILED_EVENTS):  # This includes void rows.
-        failed = _store.decode_row(stored, FailedRow)
+    for stored in _storage.scan_all(reader, FAILED_EVENTS):  # This includes void rows.
+        failed = _storage.decode_row(stored, FailedRow)
         if failed.failure.error not in (None, _ERASED):
-            rows.append((stored.key, _store.encode(replace(failed, failure=replace(failed.failure, error=_ERASED)))))
+            rows.append((stored.key, _storage.encode(replace(failed, failure=replace(failed.failure, error=_ERASED)))))
             names.add(stored.key[len(FAILED_EVENTS) + 1 : -8])
-    for stored in _store.scan_all(reader, _store.CURSORS):
-        old = new = _store.decode_row(stored, CursorRow)
+    for stored in _storage.scan_all(reader, _storage.CURSORS):
+        old = new = _storage.decode_row(stored, CursorRow)
         if old.failure and old.failure.error:
             new = replace(new, failure=replace(old.failure, error=_ERASED))
         # A running consumer may have read a failure before this erasure, and save it afterwards, which would bring the
@@ -140,5 +142,5 @@ def erase_errors(at: int, reader: _store.Reader, _: object) -> _store.Write:
         if stored.key[1:] in names:
             new = replace(new, revision=cursors.next_revision(old, at))
         if new != old:
-            rows.append((stored.key, _store.encode(new)))
-    return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
+            rows.append((stored.key, _storage.encode(new)))
+    return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.progress.failures import ThrottledStop
 from journal._effects import ledger
@@ -21,7 +21,7 @@ class RememberedStop(ThrottledStop, frozen=True, kw_only=True):
     """The stop of an earlier round, whose delay has not ended. It doesn't count as another failure."""
 
 
-def read_end(reader: _store.Reader, failure: ConsumerFailure, now: int) -> int | None:
+def read_end(reader: _storage.Reader, failure: ConsumerFailure, now: int) -> int | None:
     """Return the end of a failure's delay, which may have passed, or `None` if no delay applies."""
     if not failure.not_before or failure.key is None:
         return None
@@ -33,13 +33,13 @@ def read_end(reader: _store.Reader, failure: ConsumerFailure, now: int) -> int |
     return failure.not_before
 
 
-def read_failed_event(reader: _store.Reader, row: CursorRow) -> Committed | None:
+def read_failed_event(reader: _storage.Reader, row: CursorRow) -> Committed | None:
     """Return the envelope of the event at which a cursor's last round has failed, or else of its next event."""
     position = row.failure.position if row.failure else 0
     return reading.Scan(reader, row.stream, position - 1 if position else row.cursor).first()
 
 
-def read_stop(reader: _store.Reader, event: Committed, failure: ConsumerFailure, now: int) -> RememberedStop | None:
+def read_stop(reader: _storage.Reader, event: Committed, failure: ConsumerFailure, now: int) -> RememberedStop | None:
     """Return the stop of an event's last attempt if its delay is still running."""
     ends_at = read_end(reader, failure, now)
     if failure.key is None or ends_at is None or ends_at <= now:

@@ -9,7 +9,7 @@ from msgspec.structs import asdict, replace
 from journal._codec.keys import encode_key
 from journal._core.requests import Context, Log
 from journal._format.records import ConsumerFailure, CursorRow
-from journal._store import TIME_MAX
+from journal._storage import TIME_MAX
 from journal._support.marks import CHANGED, HELD_BY_RESTORE, UNHANDLED_REFUSAL, has_mark
 from journal._support.redaction import error_text, traceback_text
 from journal.errors import EffectFailedError, EffectUnresolvedError, JournalError, RetryAfter

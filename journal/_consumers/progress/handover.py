@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from journal import _store
+from journal import _storage
 from journal._consumers.progress import failures
 from journal._core.requests import Read, Steps
 from journal._log.reading import Scan
@@ -39,7 +39,7 @@ def find_unreadable(schema: Schema, cause: Stop | Exception) -> Steps[int]:
     return 0
 
 
-def can_decode(schema: Schema, position: int, reader: _store.Reader) -> bool:
+def can_decode(schema: Schema, position: int, reader: _storage.Reader) -> bool:
     """Return whether a process could get past a position, because it can decode the event there or none is left."""
     scan = Scan(reader, None, position - 1, through=position, past_compacted=("",))  # That prefix covers all streams.
     try:

@@ -9,7 +9,7 @@ import contextlib
 from functools import partial
 from typing import Final
 
-from journal import _store
+from journal import _storage
 from journal._consumers.progress.deferred import has_passed
 from journal._core.requests import Context, DeadlineError, Read, Steps, Watch, bounded
 from journal._core.validation import check_bool, check_int
@@ -26,7 +26,7 @@ SKIP_RECORDS: Final = 1_000
 """An idle reader of all streams moves past this many unrelated records, so that they are not read again."""
 
 
-def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
+def has_unread(reader: _storage.Reader, stream: str | None, after: int) -> bool:
     """Return whether there is an event after a position, even a compacted one. A forgotten one does not count."""
     try:
         return reading.Scan(reader, stream, after).first() is not None
@@ -34,14 +34,14 @@ def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
         return True
 
 
-def has_had_events(reader: _store.Reader, stream: str | None) -> bool:
+def has_had_events(reader: _storage.Reader, stream: str | None) -> bool:
     """Return whether a new cursor would be behind any event, even a forgotten one."""
     last_dropped = partial(read_last_dropped, stream=stream)
-    reader = _store.read_ahead(reader, *reading.Scan(reader, stream, 0).reads_of_first(), last_dropped)
+    reader = _storage.read_ahead(reader, *reading.Scan(reader, stream, 0).reads_of_first(), last_dropped)
     return has_unread(reader, stream, 0) or last_dropped(reader) > 0
 
 
-def check_beginning(reader: _store.Reader, name: str, stream: str | None) -> None:
+def check_beginning(reader: _storage.Reader, name: str, stream: str | None) -> None:
     """Raise `CompactedCursorError`, with the other ways to start, if the first events are gone."""
     try:
         check_cursor(reader, stream, 0)
@@ -57,7 +57,7 @@ def check_beginning(reader: _store.Reader, name: str, stream: str | None) -> Non
 
 
 def handled_through(
-    reader: _store.Reader, stream: str | None, cursor: int, head: int, past_compacted: tuple[str, ...] = ()
+    reader: _storage.Reader, stream: str | None, cursor: int, head: int, past_compacted: tuple[str, ...] = ()
 ) -> int:
     """Return the position before a cursor's first unread event, or `head` if it has none."""
     with contextlib.suppress(CompactedCursorError):
@@ -89,7 +89,7 @@ def _wait_until(ctx: Context, read: Read[Watch | None], deadline: float) -> Step
         yield from ctx.wait(watch)
 
 
-def _watch_unless_handled(name: str, wanted: int, reader: _store.Reader, *, only: bool) -> Watch | None:
+def _watch_unless_handled(name: str, wanted: int, reader: _storage.Reader, *, only: bool) -> Watch | None:
     """Return a watch for a cursor's next change, or `None` if it exists and has no unread event through a position."""
     head = reader.head()
     row = read_row(reader, name)

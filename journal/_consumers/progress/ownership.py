@@ -12,7 +12,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers.control import Control
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.deferred import delete_void_rows, read_failures
@@ -79,15 +79,15 @@ class OwnedCursor(CursorView):
         if not (yield from Read(partial(can_decode, self._schema, seen.unreadable), is_long=True)):
             return
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
+        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             # An owner with several workers keeps saving its progress in other streams, so compare only these fields.
             row = self.read(reader)
             if row is None or (row.owner, row.successor) != (seen.owner, seen.successor) or not row.unreadable:
-                return _store.Write()
+                return _storage.Write()
             return self._write(replace(row, successor=self._ctx.store.owner))
 
         self._has_asked = True
-        yield _store.Decision(decide)
+        yield _storage.Decision(decide)
 
     def start_deferring(self) -> Steps[None]:
         """Give the row a `read_through`, unless it has one."""
@@ -120,16 +120,16 @@ class OwnedCursor(CursorView):
             return
         handle = self._ctx.store.owner
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
+        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             row = self.read(reader)
             if row is not None and row.owner == handle:
                 return self._write(replace(row, owner=0, crashes=0))
             # Withdraw our request, or the owner would give the cursor to a handle that no longer runs the consumer.
             if row is not None and row.successor == handle:
                 return self._write(replace(row, successor=0))
-            return _store.Write()
+            return _storage.Write()
 
-        decision = _store.Decision(decide)
+        decision = _storage.Decision(decide)
         try:
             with contextlib.suppress(RoundAbortedError):
                 yield from self.save_progress()
@@ -137,7 +137,7 @@ class OwnedCursor(CursorView):
         except JournalError:
             self._ctx.postpone(decision)
 
-    def check(self, reader: _store.Reader) -> None:
+    def check(self, reader: _storage.Reader) -> None:
         """Act like `check_unchanged`, but also raise if the consumer is stopping."""
         self.check_not_stopping()
         self.check_unchanged(reader)
@@ -147,14 +147,14 @@ class OwnedCursor(CursorView):
         if self._control.is_stopping():
             raise StoppingError
 
-    def check_unchanged(self, reader: _store.Reader) -> None:
+    def check_unchanged(self, reader: _storage.Reader) -> None:
         """Raise `CursorChangedError` if the row is not as this object left it."""
         found = self.read(reader)
         self.adopt_early_save(found)
         if found != self.row:
             raise CursorChangedError
 
-    def check_still_failing(self, reader: _store.Reader) -> None:
+    def check_still_failing(self, reader: _storage.Reader) -> None:
         """Act like `check`, but ignore the attempts of other processes at the same event."""
         self.check_not_stopping()
         row = self.read(reader)
@@ -188,7 +188,7 @@ class OwnedCursor(CursorView):
             self.row = saved
         self.row = row
 
-    def _read_whether_free(self, store: _store.Store) -> tuple[CursorRow, bool]:
+    def _read_whether_free(self, store: _storage.Store) -> tuple[CursorRow, bool]:
         row = self.check_usable(self.read(store))
         if row.kind == RECOVER_KIND:  # Its `owner` only serves to count crashes.
             return row, True
@@ -196,7 +196,7 @@ class OwnedCursor(CursorView):
         return row, row.owner == store.owner or is_offered or not is_running(store, row)
 
 
-def _has_successor(row: CursorRow, store: _store.Store) -> bool:
+def _has_successor(row: CursorRow, store: _storage.Store) -> bool:
     return live_owner(store, row.successor) is not None
 
 
@@ -205,12 +205,12 @@ def _without_attempts(row: CursorRow) -> CursorRow:
     return replace(row, owner=0, failure=None, active_at=0, crashes=0, is_resting=False, unreadable=0, successor=0)
 
 
-def is_running(store: _store.Store, row: CursorRow) -> bool:
+def is_running(store: _storage.Store, row: CursorRow) -> bool:
     """Return whether a cursor has an owner that has neither ended nor become silent."""
     return live_owner(store, row.owner) is not None
 
 
-def live_owner(store: _store.Store, owner: int) -> _store.OwnerStatus | None:
+def live_owner(store: _storage.Store, owner: int) -> _storage.OwnerStatus | None:
     """Return the process that runs a consumer or has attempted an effect, unless it has ended or is silent."""
     status = store.owner_status(owner) if owner else None
     return None if status is None or status.is_silent else status

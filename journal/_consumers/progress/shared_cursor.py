@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.ownership import is_running
 from journal._core.requests import CursorChangedError, CursorLostError, Read, Steps
@@ -67,7 +67,7 @@ class SharedCursor(CursorView):
             return False
         return (yield from Read(lambda store: is_running(store, self.row), is_long=True))
 
-    def check(self, reader: _store.Reader) -> CursorRow:
+    def check(self, reader: _storage.Reader) -> CursorRow:
         """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress doesn't count."""
         row = self.read(reader)
         # Someone may have deleted and recreated the cursor since we read it, which resets its revision. Compare the
@@ -91,10 +91,10 @@ class SharedCursor(CursorView):
             return
         has_consumer = self.row.kind != RECOVER_KIND and (yield from self._has_live_owner())
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
+        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             saved = self.check(reader)
             if not self._adds_to(saved, row):
-                return _store.Write()
+                return _storage.Write()
             new = replace(saved, cursor=row.cursor, at=row.at, failure=row.failure)
             new = replace(new, crashes=0, is_resting=False, unreadable=0)
             # A consumer may have claimed the cursor since we looked for a live owner. Clearing `owner` then would let a
@@ -104,10 +104,10 @@ class SharedCursor(CursorView):
                 new = replace(new, kind=RECOVER_KIND, owner=0)
             return replace(self._write(new), restored_at=self._restored_at)
 
-        result = yield from _store.Decision(decide)
+        result = yield from _storage.Decision(decide)
         # A failover since `load` may have lost outcomes that our position relies on. Saving it would pass their events,
         # so start again from the stored row.
-        if isinstance(result, _store.Conflict):
+        if isinstance(result, _storage.Conflict):
             raise CursorLostError
         self.row = row
 

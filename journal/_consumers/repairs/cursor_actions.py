@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import asdict, replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._core.requests import Context, Log, Steps
@@ -88,7 +88,7 @@ failed, other threads would find actions in the cache that were never stored.
 
 def action_key(name: str, number: int) -> bytes:
     """Return the key of a cursor's action. The first has the number 0."""
-    return CURSOR_ACTIONS + name_key(name) + _store.pack_u64(number)
+    return CURSOR_ACTIONS + name_key(name) + _storage.pack_u64(number)
 
 
 def _name_in(key: bytes) -> str:
@@ -96,13 +96,13 @@ def _name_in(key: bytes) -> str:
     return key[len(CURSOR_ACTIONS) + 1 : -8].decode()
 
 
-def read_actions(reader: _store.Reader, name: str, first: int = 0) -> list[ActionRow]:
+def read_actions(reader: _storage.Reader, name: str, first: int = 0) -> list[ActionRow]:
     """Read a cursor's actions from a number on, oldest first."""
-    rows = _store.scan_range(reader, action_key(name, first), _store.prefix_end(CURSOR_ACTIONS + name_key(name)))
-    return [_store.decode_row(row, ActionRow) for row in rows]
+    rows = _storage.scan_range(reader, action_key(name, first), _storage.prefix_end(CURSOR_ACTIONS + name_key(name)))
+    return [_storage.decode_row(row, ActionRow) for row in rows]
 
 
-def read_index(reader: _store.Reader, name: str, indexes: Indexes) -> ActionIndex:
+def read_index(reader: _storage.Reader, name: str, indexes: Indexes) -> ActionIndex:
     """Return a cursor's current index. Read only the actions that the one in `indexes` lacks."""
     index = indexes.get(name, ActionIndex())
     actions = read_actions(reader, name, max(index.count - 1, 0))
@@ -116,7 +116,7 @@ def read_index(reader: _store.Reader, name: str, indexes: Indexes) -> ActionInde
     return index
 
 
-def read_listing(reader: _store.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
+def read_listing(reader: _storage.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
     """Return a cursor's actions. Read them again only for a new revision, which may have erased any of the reasons."""
     index = read_index(reader, name, indexes)
     listing = index.listing
@@ -128,7 +128,7 @@ def read_listing(reader: _store.Reader, name: str, revision: int, indexes: Index
     return listing
 
 
-def _extend(reader: _store.Reader, index: ActionIndex, actions: list[ActionRow]) -> ActionIndex:
+def _extend(reader: _storage.Reader, index: ActionIndex, actions: list[ActionRow]) -> ActionIndex:
     if not actions:
         return index
     kept = index
@@ -157,12 +157,12 @@ def _extend(reader: _store.Reader, index: ActionIndex, actions: list[ActionRow])
     )
 
 
-def read_skipped(reader: _store.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
+def read_skipped(reader: _storage.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
     """Return the entries of `read_passed` that were not dismissed."""
     return {position: last for position, last in read_passed(reader, actions).items() if last.action != "dismiss"}
 
 
-def read_passed(reader: _store.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
+def read_passed(reader: _storage.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
     """Return the last action for each skipped or dismissed event that can still be read, in order of position."""
     if not actions:
         return {}
@@ -176,23 +176,25 @@ def read_passed(reader: _store.Reader, actions: list[ActionRow]) -> dict[int, Ac
     }
 
 
-def read_last(reader: _store.Reader, name: str, position: int, indexes: Indexes) -> ActionRow | None:
+def read_last(reader: _storage.Reader, name: str, position: int, indexes: Indexes) -> ActionRow | None:
     """Return one entry of `read_passed`."""
     return read_lasts(reader, name, [position], read_index(reader, name, indexes)).get(position)
 
 
-def read_lasts(reader: _store.Reader, name: str, positions: Iterable[int], index: ActionIndex) -> dict[int, ActionRow]:
+def read_lasts(
+    reader: _storage.Reader, name: str, positions: Iterable[int], index: ActionIndex
+) -> dict[int, ActionRow]:
     """Return the entries of `read_passed` for some events."""
     keys = [action_key(name, index.numbers[position]) for position in positions if position in index.numbers]
-    return read_passed(reader, [_store.decode_row(row, ActionRow) for row in get_all(reader, keys).values() if row])
+    return read_passed(reader, [_storage.decode_row(row, ActionRow) for row in get_all(reader, keys).values() if row])
 
 
-def is_dismissed(reader: _store.Reader, name: str, position: int, indexes: Indexes) -> bool:
+def is_dismissed(reader: _storage.Reader, name: str, position: int, indexes: Indexes) -> bool:
     """Return whether an event's last action has dismissed it, even if the event has been deleted since."""
     number = read_index(reader, name, indexes).numbers.get(position)
     if number is None:
         return False
-    last = _store.read_value(reader, action_key(name, number), ActionRow)
+    last = _storage.read_value(reader, action_key(name, number), ActionRow)
     return last is not None and last.action == "dismiss"
 
 
@@ -206,13 +208,13 @@ def needs_operator(last: CursorAction) -> bool:
     return last.action == "failed" or (last.action == "skip" and is_resolution(last))
 
 
-def first_skip(reader: _store.Reader, name: str, stream: str) -> int | None:
+def first_skip(reader: _storage.Reader, name: str, stream: str) -> int | None:
     """Return the position of a stream's first skipped event."""
     skipped = read_skipped(reader, read_actions(reader, name))
     return next((position for position, last in skipped.items() if last.stream == stream), None)
 
 
-def holds_event(reader: _store.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
+def holds_event(reader: _storage.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
     """Return whether an effect blocks its event, or a queued retry of that event."""
     if entry.phase is ACCEPTED or not entry.event_position:
         return False
@@ -224,7 +226,7 @@ def holds_event(reader: _store.Reader, entry: StoredEffectEvent, indexes: Indexe
     return row is not None and not deferred.has_passed(reader, entry.consumer, row, entry.event_position)
 
 
-def check_deletable(reader: _store.Reader, name: str) -> None:
+def check_deletable(reader: _storage.Reader, name: str) -> None:
     """Raise if deleting a cursor would dismiss skipped events, or end its pause."""
     index = read_index(reader, name, {})
     if index.pause is not None:
@@ -237,29 +239,31 @@ def check_deletable(reader: _store.Reader, name: str) -> None:
 
 
 def commit(
-    name: str, choose: Callable[[_store.Reader], Change | None], restored_at: int | None, indexes: Indexes
+    name: str, choose: Callable[[_storage.Reader], Change | None], restored_at: int | None, indexes: Indexes
 ) -> Steps[int]:
     """Store and log the change that `choose` returns. Return its number of actions, or 0 if `restored_at` is stale."""
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
+    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
         change = choose(reader)
         if change is None:
-            return _store.Write()
+            return _storage.Write()
         *actions, row = change
         numbered = enumerate(actions, read_index(reader, name, indexes.copy()).count)
         rows = _cursor_rows(reader, name, row, actions)
-        rows += [(action_key(name, number), _store.encode(action)) for number, action in numbered]
-        return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP, answer=actions, restored_at=restored_at)
+        rows += [(action_key(name, number), _storage.encode(action)) for number, action in numbered]
+        return _storage.Write(
+            rows=rows, space_class=_storage.SpaceClass.CLEANUP, answer=actions, restored_at=restored_at
+        )
 
-    result = yield from _store.Decision(decide)
-    if isinstance(result, _store.Conflict) or result.write.answer is None:
+    result = yield from _storage.Decision(decide)
+    if isinstance(result, _storage.Conflict) or result.write.answer is None:
         return 0
     for action in result.write.answer:
         yield log_line(name, action)
     return len(result.write.answer)
 
 
-def _cursor_rows(reader: _store.Reader, name: str, row: CursorRow | None, actions: list[ActionRow]) -> deferred.Rows:
+def _cursor_rows(reader: _storage.Reader, name: str, row: CursorRow | None, actions: list[ActionRow]) -> deferred.Rows:
     """Return the rows to commit with some actions. If the first is a retry, it also ends a provider's delay."""
     if row is None:
         return [(cursor_key(name), None)]
@@ -269,7 +273,7 @@ def _cursor_rows(reader: _store.Reader, name: str, row: CursorRow | None, action
     crashes = row.crashes if first.action == "pause" else 0  # A pause must not hide that its processes were dying.
     row = replace(row, revision=next_revision(row, first.at), crashes=crashes)
     ended = deferred.end_delays(reader, name, row, first.position) if first.action == "retry" else []
-    return [(cursor_key(name), _store.encode(row)), *ended]
+    return [(cursor_key(name), _storage.encode(row)), *ended]
 
 
 def log_line(name: str, action: ActionRow) -> Log:
@@ -286,7 +290,7 @@ def delete_cursor(ctx: Context, name: str) -> Steps[None]:
     """
     cursor_key(name)  # Reject an invalid name before the commit.
 
-    def choose(reader: _store.Reader) -> Change | None:
+    def choose(reader: _storage.Reader) -> Change | None:
         row = None
         with contextlib.suppress(CorruptRecordError):
             row = read_row(reader, name)
@@ -302,24 +306,24 @@ def delete_cursor(ctx: Context, name: str) -> Steps[None]:
 
 
 def erase_reasons(
-    stream: str, positions: Container[int | None], at: int, reader: _store.Reader, _: object
-) -> _store.Write:
+    stream: str, positions: Container[int | None], at: int, reader: _storage.Reader, _: object
+) -> _storage.Write:
     """Return the write that clears the reasons of the actions on some events, which are then not listed as skipped."""
-    actions = {row.key: _store.decode_row(row, ActionRow) for row in _store.scan_all(reader, CURSOR_ACTIONS)}
+    actions = {row.key: _storage.decode_row(row, ActionRow) for row in _storage.scan_all(reader, CURSOR_ACTIONS)}
     erased = {key: each for key, each in actions.items() if each.stream == stream and each.position in positions}
-    rows = [(key, _store.encode(replace(each, reason=""))) for key, each in erased.items()]
+    rows = [(key, _storage.encode(replace(each, reason=""))) for key, each in erased.items()]
     for name in sorted({_name_in(key) for key in erased}):
         rows += revised_rows(reader, name, at)
-    return _store.Write(rows=rows)
+    return _storage.Write(rows=rows)
 
 
-def revised_rows(reader: _store.Reader, name: str, at: int) -> list[tuple[bytes, bytes]]:
+def revised_rows(reader: _storage.Reader, name: str, at: int) -> list[tuple[bytes, bytes]]:
     """Return a cursor's row with a new revision, if it exists.
 
     Commit it with the removal of a skipped event, so that a running consumer starts the retries that waited for it.
     """
     row = read_row(reader, name)
-    return [(cursor_key(name), _store.encode(replace(row, revision=next_revision(row, at))))] if row else []
+    return [(cursor_key(name), _storage.encode(replace(row, revision=next_revision(row, at))))] if row else []
 
 
 def action_of(row: ActionRow) -> CursorAction:

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Context, Read, Steps
 from journal._format.records import ActionRow
@@ -35,7 +35,7 @@ class KnownActions:
         self._cache = ctx.action_indexes
         self._skips: list[int] = []
 
-    def read(self, reader: _store.Reader) -> None:
+    def read(self, reader: _storage.Reader) -> None:
         """Read the new actions, and make intents fail after a further one."""
         self._cache = self._ctx.action_indexes  # After a failover, this is another one.
         index = cursor_actions.read_index(reader, self._name, self._cache)
@@ -58,7 +58,7 @@ class KnownActions:
         """Whether an operator has paused the cursor."""
         return self.index.pause is not None
 
-    def read_last(self, position: int, reader: _store.Reader) -> ActionRow | None:
+    def read_last(self, position: int, reader: _storage.Reader) -> ActionRow | None:
         """Return the last action on an event, if it is skipped or dismissed."""
         return cursor_actions.read_last(reader, self._name, position, {self._name: self.index})
 
@@ -80,7 +80,7 @@ class KnownActions:
         retries = yield from Read(lambda store: dict(self.read_retries([position], store)), is_long=True)
         return retries.get(position)
 
-    def read_retries(self, positions: Iterable[int], reader: _store.Reader) -> Iterator[tuple[int, ActionRow]]:
+    def read_retries(self, positions: Iterable[int], reader: _storage.Reader) -> Iterator[tuple[int, ActionRow]]:
         """Yield the position and last action of each event whose retry is queued, or has failed and blocks others."""
         # There may be many actions since `read`. Unlike `read_last`, this reads them only once.
         current = cursor_actions.read_index(reader, self._name, self._cache)

@@ -13,7 +13,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
@@ -33,14 +33,14 @@ from recovery import Stop
 
 
 def tell_consumer(
-    reader: _store.Reader,
+    reader: _storage.Reader,
     before: StoredEffectEvent,
     resolution: StoredEffectEvent,
     actor: str | None,
     indexes: cursor_actions.Indexes,
     *,
     resend: bool,
-) -> _store.Write:
+) -> _storage.Write:
     """Return the write to commit with the record `resolution`. Its `Write.answer` is the new action, if there is one.
 
     `before` is the effect's previous record. `actor` is the operator, or `None` if the program has resolved the effect.
@@ -51,10 +51,10 @@ def tell_consumer(
         _check_resend(reader, before, indexes)
     row = cursor_of(reader, resolution)
     if row is None:
-        return _store.Write()
+        return _storage.Write()
     last = cursor_actions.read_last(reader, name, resolution.event_position, indexes)
     if last is not None and last.action == "dismiss":
-        return _store.Write()
+        return _storage.Write()
     # The consumer's own `on_unresolved` may resolve the effect before each attempt. If that woke the consumer, its
     # round would restart each time, and it would retry in a tight loop without any backoff.
     will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
@@ -63,7 +63,7 @@ def tell_consumer(
     is_settled_by_operator = actor is not None and ledger.is_final(resolution)
     renews_retry = resend and last is not None and last.action == "retry"
     if will_retry and not (is_in_delay or is_settled_by_operator or renews_retry):
-        return _store.Write()
+        return _storage.Write()
 
     # The consumer may have passed this event without having saved its cursor yet. If it saved after this commit, it
     # would never act on the resolution. The new revision makes that save fail, so that it returns to the event.
@@ -71,7 +71,7 @@ def tell_consumer(
     # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
     if is_in_delay:
         woken = replace(woken, active_at=resolution.at)
-    rows = [(cursor_key(name), _store.encode(woken))]
+    rows = [(cursor_key(name), _storage.encode(woken))]
     # A permanent failure has also kept the event's later effects from running. A program can finish that work itself.
     leaves_work = actor is not None and (resolution.phase is records.FAILED or ledger.is_permanent(before))
     is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
@@ -80,16 +80,16 @@ def tell_consumer(
         # A consumer with several workers doesn't restart its walk, so tell it which event to revisit.
         if row.read_through is not None:
             rows.append((deferred.row_key(RESOLVED_EVENTS, name, resolution.event_position), b""))
-        return _store.Write(rows=rows)
+        return _storage.Write(rows=rows)
 
     if actor is None or not leaves_work:
-        return _store.Write()
+        return _storage.Write()
     action = _action_for_resolution(reader, row, resolution, last, actor=actor, resend=resend)
     if action is None:
-        return _store.Write()
+        return _storage.Write()
     number = cursor_actions.read_index(reader, name, indexes).count
-    rows.append((cursor_actions.action_key(name, number), _store.encode(action)))
-    return _store.Write(rows=rows, answer=action)
+    rows.append((cursor_actions.action_key(name, number), _storage.encode(action)))
+    return _storage.Write(rows=rows, answer=action)
 
 
 def wake_held_events(ctx: Context) -> Steps[None]:
@@ -97,10 +97,10 @@ def wake_held_events(ctx: Context) -> Steps[None]:
     for saved in (yield from Read(read_cursors, is_long=True)):
         positions = yield from Read(partial(_find_held_events, saved.name), is_long=True)
         for page in pages(positions):
-            yield _store.Decision(partial(_waking, saved.name, page, ctx.now()))
+            yield _storage.Decision(partial(_waking, saved.name, page, ctx.now()))
 
 
-def _find_held_events(name: str, reader: _store.Reader) -> list[int]:
+def _find_held_events(name: str, reader: _storage.Reader) -> list[int]:
     """Return the positions of a consumer's events that wait for a restore. For a single worker, that is only a 0."""
     row = read_row(reader, name)
     if row is None:
@@ -111,18 +111,18 @@ def _find_held_events(name: str, reader: _store.Reader) -> list[int]:
     return [position for position, failure in failures.items() if failure.reason == "restored"]
 
 
-def _waking(name: str, positions: list[int], now: int, reader: _store.Reader, _: object) -> _store.Write:
+def _waking(name: str, positions: list[int], now: int, reader: _storage.Reader, _: object) -> _storage.Write:
     row = read_row(reader, name)
     if row is None:
-        return _store.Write()
+        return _storage.Write()
     woken = replace(row, revision=next_revision(row, now), active_at=min(row.active_at, now))
-    rows = [(cursor_key(name), _store.encode(woken))]
+    rows = [(cursor_key(name), _storage.encode(woken))]
     rows += [(deferred.row_key(RESOLVED_EVENTS, name, position), b"") for position in positions if position]
-    return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
+    return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)
 
 
 def _action_for_resolution(
-    reader: _store.Reader,
+    reader: _storage.Reader,
     row: CursorRow,
     resolution: StoredEffectEvent,
     last: ActionRow | None,
@@ -156,7 +156,7 @@ def _action_for_resolution(
     )
 
 
-def _check_resend(reader: _store.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> None:
+def _check_resend(reader: _storage.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> None:
     """Raise `EffectConflictError` unless a resend would make the consumer run an effect again."""
     key = decode_key(entry.key)
     row = cursor_of(reader, entry)
@@ -173,14 +173,14 @@ def _check_resend(reader: _store.Reader, entry: StoredEffectEvent, indexes: curs
         raise EffectConflictError(key, f"its retry is already queued. Let consumer {entry.consumer!r} run")
 
 
-def cursor_of(reader: _store.Reader, entry: StoredEffectEvent) -> CursorRow | None:
+def cursor_of(reader: _storage.Reader, entry: StoredEffectEvent) -> CursorRow | None:
     """Read the cursor of the consumer that has attempted an effect, if it still exists."""
     row = read_row(reader, entry.consumer) if entry.consumer else None
     # `save_cursor` clears the kind until the consumer's next round.
     return row if row is not None and row.kind in (None, *EFFECT_KINDS) else None
 
 
-def is_event_wanted(reader: _store.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> bool:
+def is_event_wanted(reader: _storage.Reader, entry: StoredEffectEvent, indexes: cursor_actions.Indexes) -> bool:
     """Return whether an effect's event was neither dismissed nor deleted."""
     position = entry.event_position
     last = cursor_actions.read_last(reader, entry.consumer, position, indexes) if entry.consumer else None
@@ -189,17 +189,17 @@ def is_event_wanted(reader: _store.Reader, entry: StoredEffectEvent, indexes: cu
     return any(readable_events(reader, None, [position]))
 
 
-def readable_event(reader: _store.Reader, row: CursorRow, position: int) -> OperationRecord | None:
+def readable_event(reader: _storage.Reader, row: CursorRow, position: int) -> OperationRecord | None:
     """Read the event at a position, unless it was deleted or erased, or the cursor now reads another stream."""
     return dict(readable_events(reader, row.stream, [position])).get(position)
 
 
 def readable_events(
-    reader: _store.Reader, stream: str | None, positions: Iterable[int]
+    reader: _storage.Reader, stream: str | None, positions: Iterable[int]
 ) -> Iterator[tuple[int, OperationRecord]]:
     """Yield each position that has a `readable_event`, with that event. A page of them shares its reads."""
     unread = iter(positions)
-    while page := list(islice(unread, _store.PAGE_RECORDS)):
+    while page := list(islice(unread, _storage.PAGE_RECORDS)):
         events = {position: found.record for position, found in records_at(reader, page) if _has_data(found.record)}
         epochs = read_epochs(reader, {event.stream for event in events.values()}) if events else {}
         for position, event in events.items():
@@ -207,7 +207,7 @@ def readable_events(
                 yield position, event
 
 
-def readable_envelopes(reader: _store.Reader, stream: str | None, positions: Iterable[int]) -> Iterator[Committed]:
+def readable_envelopes(reader: _storage.Reader, stream: str | None, positions: Iterable[int]) -> Iterator[Committed]:
     """Act like `readable_events`, but yield the form that `Schema.decode_operation` takes."""
     for position, event in readable_events(reader, stream, positions):
         identity = (event.stream, event.sequence, position, event.op_id, event.actor, event.at)
@@ -218,7 +218,7 @@ def _has_data(record: object) -> bool:
     return isinstance(record, OperationRecord) and bool(record.payload) and not records.is_erased(record)
 
 
-def blocks_retries(reader: _store.Reader, last: ActionRow) -> bool:
+def blocks_retries(reader: _storage.Reader, last: ActionRow) -> bool:
     """Return whether an event's last action keeps later retries queued. A permanent failure never does."""
     if last.action != "failed":
         return False
@@ -234,7 +234,7 @@ def blocking_stop(last: ActionRow) -> Stop:
     return Stop(last.position or 0, last.stream or "", last.op_id or "", key, "failed", error)
 
 
-def find_unfinished(reader: _store.Reader, name: str, position: int, encoded_keys: Sequence[bytes]) -> bytes | None:
+def find_unfinished(reader: _storage.Reader, name: str, position: int, encoded_keys: Sequence[bytes]) -> bytes | None:
     """Return the key of an event's permanently failed effect, or else of an effect that is in doubt."""
     states = filter(ledger.is_open, (ledger.read_effect(reader, key) for key in encoded_keys))
     own = (state.record.key for state in states if state and state.record.consumer == name)
@@ -246,7 +246,9 @@ def needs_resolution(record: EffectRecord) -> bool:
     return record.phase in ("intent", "uncertain") and record.via != "resolve"
 
 
-def find_permanent_failure(reader: _store.Reader, position: int, encoded_keys: Iterable[bytes | None]) -> bytes | None:
+def find_permanent_failure(
+    reader: _storage.Reader, position: int, encoded_keys: Iterable[bytes | None]
+) -> bytes | None:
     """Return the first of some keys whose effect has failed permanently for the event at a position."""
     for key in filter(None, encoded_keys):
         state = ledger.read_effect(reader, key)

@@ -16,7 +16,7 @@ from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.canonical import encode_sorted, normalize_float
 from journal._codec.keys import encode_key
 from journal._codec.text import format_location
@@ -45,7 +45,7 @@ DIGEST: Final = re.compile("[0-9a-f]{24}")
 _ID_BYTES: Final = 8
 _CONTENT_BYTES: Final = 4
 """These miss one change in four billion."""
-_MATCHES_NOTHING: Final = _store.encode("")
+_MATCHES_NOTHING: Final = _storage.encode("")
 _decode_normalized: Final = msgspec.json.Decoder(float_hook=normalize_float).decode
 
 
@@ -64,7 +64,7 @@ def digest_of(secret: bytes, record: object) -> str | None:
             content = encode_sorted(_decode_normalized(record.payload))
         except (ValueError, RecursionError):  # Its own type can read it, but plain JSON cannot.
             content = record.payload
-        return _digest(secret, b"event" + _store.identity_key(record.stream, record.epoch, record.op_id), content)
+        return _digest(secret, b"event" + _storage.identity_key(record.stream, record.epoch, record.op_id), content)
     if type(record) is StepRecord and record.request:
         return _digest(secret, b"step" + record.key, record.request)
     if type(record) is StoredEffectEvent and record.request and record.phase is INTENT:
@@ -88,23 +88,23 @@ def contradicts(digest: str, other: str) -> bool:
 
 
 def _row_key(digest: str) -> bytes:
-    return _store.LOGGED_CONTENTS + digest[: 2 * _ID_BYTES].encode()
+    return _storage.LOGGED_CONTENTS + digest[: 2 * _ID_BYTES].encode()
 
 
-def remember(digests: list[str], reader: _store.Reader, _: object) -> _store.Write:
+def remember(digests: list[str], reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that stores logged digests.
 
     If an ID was logged with two contents, effects may have run for either, so its row then matches neither.
     """
     keys = [_row_key(each) for each in digests]
     rows = {row.key: row.value for row in reader.get(keys) if row}
-    for key, value in zip(keys, map(_store.encode, digests), strict=True):
+    for key, value in zip(keys, map(_storage.encode, digests), strict=True):
         is_only_content = rows.get(key, value) == value
         rows[key] = value if is_only_content else _MATCHES_NOTHING
-    return _store.Write(rows=list(rows.items()))
+    return _storage.Write(rows=list(rows.items()))
 
 
-def find(reader: _store.Reader, secret: bytes, restore: RestoredRow, call: EffectCall) -> list[Change]:
+def find(reader: _storage.Reader, secret: bytes, restore: RestoredRow, call: EffectCall) -> list[Change]:
     """Return the parts of a call's work that differ from the old logs, unless an operator has allowed that."""
     request_match = None
     was_attempted = call.logged is not None and (call.logged.may_have_happened or bool(call.logged.failure))
@@ -114,10 +114,10 @@ def find(reader: _store.Reader, secret: bytes, restore: RestoredRow, call: Effec
     return _not_allowed(restore, call.event_position, _differences(reader, secret, restore, origin, request_match))
 
 
-def find_changed_events(reader: _store.Reader, events: Iterable[Committed]) -> Iterator[ChangedEvent]:
+def find_changed_events(reader: _storage.Reader, events: Iterable[Committed]) -> Iterator[ChangedEvent]:
     """Yield the events that differ from the logs that confirmations have read, unless an operator has allowed that."""
-    restore = _store.read_restored(reader)
-    secret = _store.read_value(reader, _store.LOG_SECRET_KEY, bytes)
+    restore = _storage.read_restored(reader)
+    secret = _storage.read_value(reader, _storage.LOG_SECRET_KEY, bytes)
     if restore is None or secret is None:
         return
     for event in events:
@@ -129,7 +129,7 @@ def find_changed_events(reader: _store.Reader, events: Iterable[Committed]) -> I
 
 
 def _differences(
-    reader: _store.Reader, secret: bytes, restore: RestoredRow, origin: tuple[object, object], request_match: _Match
+    reader: _storage.Reader, secret: bytes, restore: RestoredRow, origin: tuple[object, object], request_match: _Match
 ) -> list[Change]:
     """Return what differs from the old logs. `origin` is the result of `_read_origin`."""
     event, command = origin
@@ -156,20 +156,20 @@ def _not_allowed(restore: RestoredRow, event_position: int, found: list[Change])
     return [kind for kind in found if kind not in allowed]
 
 
-def _compare(reader: _store.Reader, digest: str | None) -> _Match:
+def _compare(reader: _storage.Reader, digest: str | None) -> _Match:
     """Compare a digest with the logged one for its ID. Return `None` if the logs lack that ID."""
-    logged = None if digest is None else _store.read_value(reader, _row_key(digest), str)
+    logged = None if digest is None else _storage.read_value(reader, _row_key(digest), str)
     if logged is None:
         return None
     return "same" if logged == digest else "other"
 
 
-def _read_origin(reader: _store.Reader, event: Committed | None) -> tuple[object, object]:
+def _read_origin(reader: _storage.Reader, event: Committed | None) -> tuple[object, object]:
     """Return the records of an event and of the command that has stored it. Each may be `None`."""
     if event is None:
         return None, None
     key = encode_key((COMMAND_KEY_PART, command_key_in(event.op_id)))
-    row, step = reader.get([_store.identity_key(event.stream, event.epoch, event.op_id), step_row_keys(key)[0]])
+    row, step = reader.get([_storage.identity_key(event.stream, event.epoch, event.op_id), step_row_keys(key)[0]])
     record = None if row is None else row.record
     if step is None or step.record.value == ERASED:
         return record, None

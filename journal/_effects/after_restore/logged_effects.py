@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import key_text, keys_with_text
 from journal._core.requests import Context
 from journal._effects import ledger
@@ -41,7 +41,7 @@ class RowKeys(NamedTuple):
 
 def row_keys(text: str) -> RowKeys:
     """Return the possible keys of an effect's row, given the effect's key as the logs spell it."""
-    key = _store.LOGGED_EFFECTS + _store.digest(text.encode())
+    key = _storage.LOGGED_EFFECTS + _storage.digest(text.encode())
     return RowKeys(key, key + b"/acknowledged")
 
 
@@ -49,11 +49,11 @@ def _storing(effect: LoggedEffectRow) -> dict[bytes, bytes | None]:
     """Return the changes that make `effect` the only row of its key."""
     keys = row_keys(effect.key)
     if effect.acknowledgement:
-        return {keys.unacknowledged: None, keys.acknowledged: _store.encode(effect)}
-    return {keys.unacknowledged: _store.encode(effect), keys.acknowledged: None}
+        return {keys.unacknowledged: None, keys.acknowledged: _storage.encode(effect)}
+    return {keys.unacknowledged: _storage.encode(effect), keys.acknowledged: None}
 
 
-def acknowledge(texts: list[str], note: str, reader: _store.Reader, _: object) -> _store.Write:
+def acknowledge(texts: list[str], note: str, reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that acknowledges each of these effects that is missing. Its `answer` lists their new rows."""
     rows = reader.get([row_keys(text).unacknowledged for text in texts])
     effects = [decode(row) for row in rows if row is not None]
@@ -62,7 +62,7 @@ def acknowledge(texts: list[str], note: str, reader: _store.Reader, _: object) -
     head = int(reader.head())
     acknowledged = [replace(each, acknowledgement=note, position=head) for each in effects if each.is_missing]
     changes = [change for each in acknowledged for change in _storing(each).items()]
-    return _store.Write(rows=changes, answer=acknowledged)
+    return _storage.Write(rows=changes, answer=acknowledged)
 
 
 def is_acknowledged(logged: LoggedEffectRow | None) -> bool:
@@ -70,7 +70,7 @@ def is_acknowledged(logged: LoggedEffectRow | None) -> bool:
     return logged is not None and bool(logged.acknowledgement)
 
 
-def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -> _store.Write:
+def remember(effects: list[LoggedEffectRow], reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that stores logged effects, except those of which the journal has later knowledge.
 
     Its answer lists the keys that succeeded before the restore, and have run again without being idempotent.
@@ -84,9 +84,9 @@ def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -
         effect = logged
         is_known = False
         for row in related[logged.key]:
-            if row.key.startswith(_store.LOGGED_EFFECTS):
+            if row.key.startswith(_storage.LOGGED_EFFECTS):
                 effect = _merge(decode(row), logged)
-            elif row.key.startswith(_store.PRUNED):
+            elif row.key.startswith(_storage.PRUNED):
                 is_known = True
             elif ledger.is_handled(row.record):  # No call will record it again.
                 is_known = True
@@ -99,10 +99,10 @@ def remember(effects: list[LoggedEffectRow], reader: _store.Reader, _: object) -
                     late_successes += _unreported_success(reader, row)
         if not is_known:
             new_rows |= _storing(effect)
-    return _store.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated)
+    return _storage.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated)
 
 
-def _read_related(reader: _store.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[_store.Row]]:
+def _read_related(reader: _storage.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[_storage.Row]]:
     """Return each key's earlier row, followed by its state or tombstone. One read fetches the whole batch."""
     wanted = []
     for effect in effects:
@@ -110,14 +110,14 @@ def _read_related(reader: _store.Reader, effects: list[LoggedEffectRow]) -> dict
         for encoded_key in keys_with_text(effect.key):
             wanted += [(effect.key, key) for key in ledger.row_keys(encoded_key)]
     rows = reader.get([key for _, key in wanted])
-    related: dict[str, list[_store.Row]] = {effect.key: [] for effect in effects}
+    related: dict[str, list[_storage.Row]] = {effect.key: [] for effect in effects}
     for (text, _), row in zip(wanted, rows, strict=True):
         if row is not None:
             related[text].append(row)
     return related
 
 
-def _was_repeated(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
+def _was_repeated(reader: _storage.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
     has_run = state.record.via is VIA_RUN and ledger.may_have_happened(state.record)
     if not has_run or effect.outcome != "succeeded" or state.record.guarantee is IDEMPOTENT:
         return False
@@ -130,10 +130,10 @@ def _allows_repeat(entry: StoredEffectEvent) -> bool:
     return entry.phase is CLEARED or entry.reason in reasons
 
 
-def _unreported_success(reader: _store.Reader, state: ledger.State) -> list[StoredEffectEvent]:
+def _unreported_success(reader: _storage.Reader, state: ledger.State) -> list[StoredEffectEvent]:
     """Return the record that makes an effect a known duplicate, unless it exists."""
     late = late_success(state.record)
-    return [] if any(reader.get(_store.index_keys(late))) else [late]
+    return [] if any(reader.get(_storage.index_keys(late))) else [late]
 
 
 def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
@@ -141,7 +141,7 @@ def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
     return replace(entry, phase=LATE, previous=0, owner=0, proof=None, reason=ACCEPTED.label)
 
 
-def _supersedes(reader: _store.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
+def _supersedes(reader: _storage.Reader, state: ledger.State, effect: LoggedEffectRow) -> bool:
     """Return whether an effect was accepted, or may have run, after its logged attempt."""
     entries = [row.record for row in takewhile(lambda row: row.position > effect.position, read_events(reader, state))]
     if effect.failure and any(map(ledger.is_permanent, entries)):  # The failure has been recorded again.
@@ -186,7 +186,7 @@ def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
     )
 
 
-def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _store.Write) -> _store.Write:
+def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _storage.Write) -> _storage.Write:
     """Make a write that records an effect also remove the effect's row, which the caller has read as `logged`."""
     if logged is None and not ctx.store.is_restored:
         return write
@@ -206,22 +206,22 @@ def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: _s
     return write
 
 
-def decode(row: _store.Row) -> LoggedEffectRow:
+def decode(row: _storage.Row) -> LoggedEffectRow:
     """Decode the row of a logged effect, or raise `CorruptRecordError`."""
-    return _store.decode_row(row, LoggedEffectRow)
+    return _storage.decode_row(row, LoggedEffectRow)
 
 
-def pick(rows: Iterable[_store.Row | None]) -> LoggedEffectRow | None:
+def pick(rows: Iterable[_storage.Row | None]) -> LoggedEffectRow | None:
     """Decode the row that was found at one of an effect's `row_keys`, or return `None`."""
     return next((decode(row) for row in rows if row is not None), None)
 
 
-def has_lost_success(store: _store.Store, key: Key) -> bool:
+def has_lost_success(store: _storage.Store, key: Key) -> bool:
     """Return whether the old logs show a success that the effect's own records don't account for yet."""
     logged = read_row(store, key) if store.is_restored else None
     return logged is not None and logged.outcome == "succeeded"
 
 
-def read_row(reader: _store.Reader, key: Key) -> LoggedEffectRow | None:
+def read_row(reader: _storage.Reader, key: Key) -> LoggedEffectRow | None:
     """Return the row of an effect, or `None` if it has none."""
     return pick(reader.get(list(row_keys(key_text(key)))))

@@ -13,7 +13,7 @@ from journal._log.hooks import Hooks, as_hook
 from journal._log.new_operation import NewOperation
 from journal._log.tag_declarations import SeenTags
 from journal._log.tags import marks
-from journal._store import Conflict, Decision, Receipt, Write
+from journal._storage import Conflict, Decision, Receipt, Write
 from journal._support.marks import TOO_MANY_TAG_VALUES, add_mark
 from journal.errors import InvalidOperationError, JournalBusyError
 

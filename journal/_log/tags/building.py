@@ -13,7 +13,7 @@ from journal._log.hooks import Hooks, as_hook
 from journal._log.reading import Scan, head
 from journal._log.tag_declarations import DeclaredTag
 from journal._log.tags import marks
-from journal._store import Decision, Reader, pack_u64
+from journal._storage import Decision, Reader, pack_u64
 from journal.errors import InvalidOperationError
 from journal.values import Committed
 

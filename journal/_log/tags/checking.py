@@ -19,7 +19,7 @@ from journal._log.streams import find_compacted
 from journal._log.tag_declarations import DeclaredTag
 from journal._log.tags import marks
 from journal._log.tags.building import TagScan
-from journal._store import Reader, pack_u64
+from journal._storage import Reader, pack_u64
 from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Finding
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from journal import _store
+from journal import _storage
 from journal._format.records import TagNeedsRow
 from journal._format.tables import TAG_NEEDS
 from journal._log.hooks import Hooks
@@ -18,25 +18,25 @@ def _own_needs(hooks: Hooks) -> list[TagNeedsRow]:
     return [TagNeedsRow(name, tuple(sorted(declared.tag.past_compacted))) for name, declared in hooks.tags.items()]
 
 
-def unsaved_rows(hooks: Hooks, reader: _store.Reader) -> list[tuple[bytes, bytes]]:
+def unsaved_rows(hooks: Hooks, reader: _storage.Reader) -> list[tuple[bytes, bytes]]:
     """Return the rows for a handle's tags that are missing, corrupt or different in the store."""
-    saved = {row.key: row.value for row in _store.scan_all(reader, TAG_NEEDS) if row.problem is None}
-    own = {TAG_NEEDS + _store.digest(needs.name.encode()): _store.encode(needs) for needs in _own_needs(hooks)}
+    saved = {row.key: row.value for row in _storage.scan_all(reader, TAG_NEEDS) if row.problem is None}
+    own = {TAG_NEEDS + _storage.digest(needs.name.encode()): _storage.encode(needs) for needs in _own_needs(hooks)}
     return [(key, value) for key, value in own.items() if saved.get(key) != value]
 
 
-def save(hooks: Hooks, reader: _store.Reader, _: object) -> _store.Write:
+def save(hooks: Hooks, reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that saves what a handle's tags need. It may use the headroom, as `compact` does."""
-    return _store.Write(rows=unsaved_rows(hooks, reader), space_class=_store.SpaceClass.CLEANUP)
+    return _storage.Write(rows=unsaved_rows(hooks, reader), space_class=_storage.SpaceClass.CLEANUP)
 
 
-def read_needs(reader: _store.Reader, hooks: Hooks) -> list[TagNeedsRow]:
+def read_needs(reader: _storage.Reader, hooks: Hooks) -> list[TagNeedsRow]:
     """Return the needs of the handle's tags, and of the saved ones."""
-    saved = [_store.decode_row(row, TagNeedsRow) for row in _store.scan_all(reader, TAG_NEEDS)]
+    saved = [_storage.decode_row(row, TagNeedsRow) for row in _storage.scan_all(reader, TAG_NEEDS)]
     return [*_own_needs(hooks), *saved]
 
 
-def tag_needing_stream(reader: _store.Reader, hooks: Hooks, stream: str, *, ignored: Container[str]) -> str | None:
+def tag_needing_stream(reader: _storage.Reader, hooks: Hooks, stream: str, *, ignored: Container[str]) -> str | None:
     """Return the name of a saved tag, or of one of the handle's, that needs a stream and is not `ignored`."""
     for needs in read_needs(reader, hooks):
         if needs.name not in ignored and not stream.startswith(needs.past_compacted):

@@ -19,7 +19,7 @@ from journal._log.reading import Scan, compacted_for_tag, unless_lost
 from journal._log.streams import check_cursor, find_compacted, read_floor
 from journal._log.tags import marks
 from journal._log.tags.building import TagScan, build
-from journal._store import PAGE_RECORDS, OperationPage, Reader, pack_u64, read_ahead
+from journal._storage import PAGE_RECORDS, OperationPage, Reader, pack_u64, read_ahead
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Tagged
 

@@ -8,7 +8,7 @@ from journal._core.requests import Steps
 from journal._core.rows import combine
 from journal._effects.duplicates import read_duplicates
 from journal._format.records import VIA_RESOLVE, StoredEffectEvent
-from journal._store import Decision, Reader, Row, Write, index_keys
+from journal._storage import Decision, Reader, Row, Write, index_keys
 
 
 def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bool]:

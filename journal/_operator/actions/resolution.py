@@ -45,7 +45,7 @@ from journal._format.records import (
     StoredEffectEvent,
 )
 from journal._retention import dependents
-from journal._store import Decision, Reader, Receipt, Row, SpaceClass, Write
+from journal._storage import Decision, Reader, Receipt, Row, SpaceClass, Write
 from journal._support.redaction import error_text
 from journal._support.sizes import PROOF_BYTES_MAX
 from journal.errors import (

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.loop import sleep
 from journal._consumers.progress import deferred, delays
@@ -35,7 +35,7 @@ from journal._operator.reports.labels import stored_name
 from journal.errors import NotPerformed
 from journal.values.admin import StreamChange
 
-_UNSETTLED_TABLES: Final = (_store.OPEN, _store.UNRESOLVED)
+_UNSETTLED_TABLES: Final = (_storage.OPEN, _storage.UNRESOLVED)
 
 
 class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,7 +100,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
     def _preview_types(self, positions: Iterable[int]) -> Steps[dict[str, int]]:
         """Return `StreamChange.types` for some events."""
 
-        def count(reader: _store.Reader) -> dict[str, int]:
+        def count(reader: _storage.Reader) -> dict[str, int]:
             events = resolutions.readable_events(reader, self.stream, sorted(positions))
             return dict(Counter(stored_name(event.payload) or "" for _, event in events))
 
@@ -108,7 +108,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             return {}
         return (yield from Read(count, is_long=True))
 
-    def _read_row(self, reader: _store.Reader) -> CursorRow:
+    def _read_row(self, reader: _storage.Reader) -> CursorRow:
         row = require_cursor(reader, self.name)
         if row.kind not in cursors.EFFECT_KINDS or row.stream not in (None, self.stream):
             raise ValueError(
@@ -117,18 +117,18 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             )
         return row
 
-    def _read_index(self, reader: _store.Reader) -> cursor_actions.ActionIndex:
+    def _read_index(self, reader: _storage.Reader) -> cursor_actions.ActionIndex:
         return cursor_actions.read_index(reader, self.name, self.ctx.action_indexes)
 
-    def _read_effects(self, tables: tuple[bytes, ...], reader: _store.Reader) -> dict[int, list[ledger.State]]:
+    def _read_effects(self, tables: tuple[bytes, ...], reader: _storage.Reader) -> dict[int, list[ledger.State]]:
         """Return the consumer's effects in some tables, by the position of their event."""
         found = defaultdict(list)
-        for state in _store.checked(chain.from_iterable(_store.scan_all(reader, table) for table in tables)):
+        for state in _storage.checked(chain.from_iterable(_storage.scan_all(reader, table) for table in tables)):
             if state.record.consumer in (self.name, ""):  # The program may since have given `recover` a name.
                 found[state.record.event_position].append(state)
         return found
 
-    def _read_waiting(self, reader: _store.Reader) -> tuple[dict[int, str], int]:
+    def _read_waiting(self, reader: _storage.Reader) -> tuple[dict[int, str], int]:
         """Return the ID of each waiting or skipped event by position, and the failed event that blocks them, or 0."""
         row, index = self._read_row(reader), self._read_index(reader)
         pages = reading.Scan(reader, self.stream, row.cursor, through=self.through).remaining(self.through)
@@ -148,7 +148,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         unread = {position for position in unpassed if position > row.last_read}
         return {position: op_id for position, op_id in events.items() if position not in unread}, blocked_at
 
-    def _read_dismissed(self, failures: dict[int, ledger.State], reader: _store.Reader) -> set[int]:
+    def _read_dismissed(self, failures: dict[int, ledger.State], reader: _storage.Reader) -> set[int]:
         self._read_row(reader)
         index = self._read_index(reader)
         lasts = cursor_actions.read_lasts(reader, self.name, index.passed - index.queued, index)
@@ -156,7 +156,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         own = {position for position in failed - index.passed if position <= self.through}
         return {*self._of_stream(lasts), *dict(resolutions.readable_events(reader, self.stream, sorted(own)))}
 
-    def _count_handled_later(self, events: set[int], failures: dict[int, ledger.State], reader: _store.Reader) -> int:
+    def _count_handled_later(self, events: set[int], failures: dict[int, ledger.State], reader: _storage.Reader) -> int:
         """Count the stream's events after the first of `events` that the consumer has handled, fully or in part.
 
         This ignores `through`, because a cancellation can arrive and run while the operator reads the preview.
@@ -179,11 +179,11 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         begun = later & (succeeded | (in_doubt - events))  # `force` decides about the doubts of `events`.
         return len(finished | begun)
 
-    def _read_succeeded(self, reader: _store.Reader, after: int) -> set[int]:
+    def _read_succeeded(self, reader: _storage.Reader, after: int) -> set[int]:
         """Return the events of any stream for which the consumer has recorded a success after a position."""
         positions: set[int] = set()
         head = reader.head()
-        while after < head and (page := reader.read_log(after, _store.PAGE_RECORDS)):
+        while after < head and (page := reader.read_log(after, _storage.PAGE_RECORDS)):
             entries = (row.record for row in page if isinstance(row.record, StoredEffectEvent))
             own = (entry for entry in entries if entry.consumer in (self.name, ""))
             positions.update(entry.event_position for entry in own if entry.phase is ACCEPTED)
@@ -199,7 +199,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         }
 
     def _choose_dismissals(
-        self, batch: dict[int, str], blocked_at: int, reader: _store.Reader
+        self, batch: dict[int, str], blocked_at: int, reader: _storage.Reader
     ) -> cursor_actions.Change | None:
         """Dismiss the events of a batch that are still waiting."""
         row = self._read_row(reader)
@@ -223,7 +223,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         actions = [self._action_on(position, batch[position], keys.get(position)) for position in sorted(waiting)]
         return (*actions, row) if actions else None
 
-    def _choose_retries(self, batch: list[int], now: int, reader: _store.Reader) -> cursor_actions.Change | None:
+    def _choose_retries(self, batch: list[int], now: int, reader: _storage.Reader) -> cursor_actions.Change | None:
         """Queue the events of a batch that are still dismissed. The consumer reaches unread ones by itself."""
         index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
         lasts = cursor_actions.read_lasts(reader, self.name, set(batch) - index.queued, index)
@@ -239,7 +239,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         outcome, reason = NotPerformed("resent with its stream"), f"{self.action.reason} (by {actor})"
         return resolution.resolve(self.ctx, key, outcome, failure.position, reason, actor=actor)
 
-    def _commit(self, choose: Callable[[_store.Reader], cursor_actions.Change | None]) -> Steps[int]:
+    def _commit(self, choose: Callable[[_storage.Reader], cursor_actions.Change | None]) -> Steps[int]:
         began_at = self.ctx.monotonic()
         yield from Read(self._read_index, is_long=True)  # This only saves reads in the decision.
         count = yield from cursor_actions.commit(self.name, choose, self.restored_at, self.ctx.action_indexes)
@@ -252,7 +252,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return count
 
 
-def _succeeded_in_logs(failures: dict[int, ledger.State], store: _store.Store) -> set[int]:
+def _succeeded_in_logs(failures: dict[int, ledger.State], store: _storage.Store) -> set[int]:
     """Return the events whose permanent failure was followed by a success that a restore has lost."""
     keys = {position: decode_key(state.record.key) for position, state in failures.items()}
     return {position for position, key in keys.items() if logged_effects.has_lost_success(store, key)}

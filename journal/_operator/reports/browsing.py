@@ -11,14 +11,14 @@ from typing import Final
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import encode_key
 from journal._effects.ledger import State, idempotency_key, read_state, record_of
 from journal._effects.reading import checked_record, effect_pages, read_late_events, state_pages
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._log.streams import Epoch, read_epoch, read_epochs, sequence_of
 from journal._operator.reports.commands import EventCommand, commands_of
-from journal._store import Reader, Row
+from journal._storage import Reader, Row
 from journal.errors import CorruptRecordError, EffectPrunedError
 from journal.values import EffectRecord
 
@@ -56,8 +56,8 @@ class BrowsedEvent(msgspec.Struct, frozen=True):
 
 def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
     """Yield the name, epoch and last sequence of each stream after a name, reading `limit` at a time."""
-    start = _store.STREAMS + max(prefix, after + "\x00").encode()
-    rows = _store.scan_valid(reader, start, _store.prefix_end(_store.STREAMS + prefix.encode()), limit)
+    start = _storage.STREAMS + max(prefix, after + "\x00").encode()
+    rows = _storage.scan_valid(reader, start, _storage.prefix_end(_storage.STREAMS + prefix.encode()), limit)
     while sequences := {row.key[1:].decode(): sequence_of(row) for row in islice(rows, limit)}:
         epochs = read_epochs(reader, sequences)
         yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items())
@@ -66,7 +66,7 @@ def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tup
 def event_page(reader: Reader, stream: str, through: int) -> tuple[list[BrowsedEvent], int | None]:
     """Return a stream's last events through a position, newest first, and `through` for the next page, if any."""
     rows: list[Row] = []
-    free_bytes = _store.PAGE_BYTES_MAX
+    free_bytes = _storage.PAGE_BYTES_MAX
     position = reader.last_operation(stream, through)
     while position and len(rows) < _PAGE_EVENTS and free_bytes > 0:
         rows += reader.read_records([position])
@@ -78,21 +78,21 @@ def event_page(reader: Reader, stream: str, through: int) -> tuple[list[BrowsedE
 
 def find_event(reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX) -> list[BrowsedEvent]:
     """Return a list that has the event with an ID, or is empty."""
-    found = reader.get([_store.identity_key(stream, read_epoch(reader, stream).number, op_id)])
+    found = reader.get([_storage.identity_key(stream, read_epoch(reader, stream).number, op_id)])
     hidden = read_epoch(reader, stream).hidden_through
     return _events(reader, [row for row in found if row], hidden, effects_max)
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
     """Yield the stream and position of each event with an ID. Each page of streams takes three reads."""
-    rows = islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), streams_max)
-    while names := [row.key[1:].decode() for row in islice(rows, _store.PAGE_RECORDS)]:
-        keys = [_store.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
+    rows = islice(_storage.checked(_storage.scan_all(reader, _storage.STREAMS)), streams_max)
+    while names := [row.key[1:].decode() for row in islice(rows, _storage.PAGE_RECORDS)]:
+        keys = [_storage.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
         found = zip(names, reader.get(keys), strict=True)
         yield from ((name, row.position) for name, row in found if row)
 
 
-def search_references(store: _store.Store, text: str) -> Iterator[tuple[list[State], list[EffectRecord]]]:
+def search_references(store: _storage.Store, text: str) -> Iterator[tuple[list[State], list[EffectRecord]]]:
     """Yield each page of effects, and those in it that have `text` as their idempotency key or as words of a result.
 
     No index has either. Case is ignored, because a bank's statement may change it.
@@ -156,7 +156,7 @@ def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, d
         searched_through = max(searched_through, position)
         # Each event leaves a share for the later ones, whose effects may be anywhere else in the log.
         for _ in range(free_pages // (len(positions) - index)):
-            page = reader.read_log(searched_through, _store.PAGE_RECORDS) if searched_through < head else []
+            page = reader.read_log(searched_through, _storage.PAGE_RECORDS) if searched_through < head else []
             if not page:
                 searched_through = max(searched_through, head)
                 break
@@ -168,8 +168,8 @@ def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, d
     if searched_through < head:
         last_gap = head
 
-    for table in (_store.OPEN, _store.PHASES):
-        collect(reader.scan(table, _store.prefix_end(table), _store.PAGE_RECORDS))
+    for table in (_storage.OPEN, _storage.PHASES):
+        collect(reader.scan(table, _storage.prefix_end(table), _storage.PAGE_RECORDS))
     return keys, {position for position in positions if position < last_gap}
 
 
@@ -178,7 +178,7 @@ def _event(reader: Reader, row: Row, keys: list[bytes], effects_max: int, *, may
     if not isinstance(record, OperationRecord) or not record.payload:
         return BrowsedEvent(row.position, row.problem)
     identity = (record.stream, record.epoch, record.op_id)
-    pages = effect_pages(reader, None, identity, None, _store.PAGE_RECORDS)
+    pages = effect_pages(reader, None, identity, None, _storage.PAGE_RECORDS)
     effects = list(chain(*pages))
     known = {encode_key(each.key) for each in effects}
     other_keys = [key for key in keys if key not in known]

@@ -8,7 +8,7 @@ from typing import Final
 from journal._codec.text import mask_varying
 from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_failure
 from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RECONCILE, VIA_RESOLVE, StoredEffectEvent
-from journal._store import Reader, Row, digest, encode, superseded
+from journal._storage import Reader, Row, digest, encode, superseded
 
 _CODE: Final = re.compile(
     r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1

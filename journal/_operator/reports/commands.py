@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._commands import endings
 from journal._commands.execution import read_event_rows
@@ -33,15 +33,15 @@ class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
     events: list[tuple[str, str]]
 
 
-def commands_of(reader: _store.Reader, event_identity: tuple[str, int, str]) -> list[EventCommand]:
+def commands_of(reader: _storage.Reader, event_identity: tuple[str, int, str]) -> list[EventCommand]:
     """Return the commands of the event with a stream, epoch and `op_id`, in the order in which they ended."""
     prefix = encode_prefix(event_identity)
-    steps = _store.checked(_store.scan_all(reader, _store.STEPS + prefix[: _store.NAME_BYTES_MAX]))
+    steps = _storage.checked(_storage.scan_all(reader, _storage.STEPS + prefix[: _storage.NAME_BYTES_MAX]))
     found = (_command_of(reader, step) for step in steps if has_prefix(step.record.key, prefix))
     return sorted(filter(None, found), key=lambda command: command.position)
 
 
-def _command_of(reader: _store.Reader, step: _store.Row[StepRecord]) -> EventCommand | None:
+def _command_of(reader: _storage.Reader, step: _storage.Row[StepRecord]) -> EventCommand | None:
     """Describe a step, or return `None` if it isn't the ending of a command."""
     match decode_key(step.record.key):
         case (str(stream), int(epoch), str(op_id), part, str(name)) if part in (COMMAND_KEY_PART, REFUSAL_KEY_PART):
@@ -62,7 +62,7 @@ def _command_of(reader: _store.Reader, step: _store.Row[StepRecord]) -> EventCom
     )
 
 
-def _stored_events(reader: _store.Reader, key: str) -> list[tuple[str, str]]:
+def _stored_events(reader: _storage.Reader, key: str) -> list[tuple[str, str]]:
     steps = read_outcomes(reader, "step", encode_key((COMMAND_KEY_PART, key)))
     if not steps or steps[0].record.value == ERASED:
         return []

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._consumers.repairs import cursor_actions
 from journal._effects.after_restore import logged_effects
 from journal._format.records import UNWANTED
@@ -35,7 +35,7 @@ class Consequence(msgspec.Struct, frozen=True):
     is_sent: bool = False
 
 
-def has_logged_success(store: _store.Store, effect: EffectDetail) -> bool:
+def has_logged_success(store: _storage.Store, effect: EffectDetail) -> bool:
     """Return whether the logs from before a restore show that an effect has succeeded."""
     is_recorded = state_of(effect) in ("result-lost", "success-denied")
     return is_recorded or logged_effects.has_lost_success(store, effect.record.key)
@@ -44,7 +44,7 @@ def has_logged_success(store: _store.Store, effect: EffectDetail) -> bool:
 class Forecast:
     """Describes the resolutions on one page or in one command, which may cover thousands of effects."""
 
-    def __init__(self, store: _store.Store, indexes: cursor_actions.Indexes) -> None:
+    def __init__(self, store: _storage.Store, indexes: cursor_actions.Indexes) -> None:
         self._store = store
         self._indexes = indexes
         self._failed_retries: dict[str, FailedRetries | None] = {}

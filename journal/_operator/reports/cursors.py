@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from journal import _store, errors
+from journal import _storage, errors
 from journal._consumers.events import crashes
 from journal._consumers.progress import delays, ownership
 from journal._consumers.repairs import cursor_actions, resolutions
@@ -63,14 +63,14 @@ _FIRST_OF_ALL: Final = Selection()
 
 
 def cursor_statuses(
-    store: _store.Store,
+    store: _storage.Store,
     now: int,
     indexes: cursor_actions.Indexes,
     unsettled: list[ledger.State],
     selection: Selection = _FIRST_OF_ALL,
 ) -> list[CursorStatus]:
     """Return the status of each saved cursor, sorted by name."""
-    rows = {row.key[1:].decode(errors="replace"): row for row in _store.scan_all(store, _store.CURSORS)}
+    rows = {row.key[1:].decode(errors="replace"): row for row in _storage.scan_all(store, _storage.CURSORS)}
     effects = [state.record for state in unsettled]
     return [_status(store, name, rows[name], effects, now, indexes=indexes, selection=selection) for name in rows]
 
@@ -87,9 +87,9 @@ def consumer_state(status: CursorStatus) -> str:
 
 
 def _status(
-    store: _store.Store,
+    store: _storage.Store,
     name: str,
-    stored: _store.Row,
+    stored: _storage.Row,
     effects: list[records.StoredEffectEvent],
     now: int,
     *,
@@ -98,7 +98,7 @@ def _status(
 ) -> CursorStatus:
     status = CursorStatus(name, 0, 0.0, is_running=False)
     try:
-        row = _store.decode_row(stored, records.CursorRow)
+        row = _storage.decode_row(stored, records.CursorRow)
         owner = ownership.live_owner(store, row.owner)
         age = max(now - row.at, 0) / 1e9
         status = CursorStatus(name, row.cursor, age, owner is not None, kind=row.kind, unread_seconds=age)
@@ -136,7 +136,7 @@ def _with_pause(status: CursorStatus, nanoseconds: int) -> CursorStatus:
 class _Diagnosis(msgspec.Struct, frozen=True):
     """Finds the event that a cursor's status names, and its cause. `CursorStatus` gives the order of the causes."""
 
-    store: _store.Store
+    store: _storage.Store
     row: records.CursorRow
     waiting: WaitingRows
     effects: list[records.StoredEffectEvent]
@@ -309,7 +309,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
 
 
 def _list_skipped(
-    reader: _store.Reader, row: records.CursorRow, skipped: dict[int, records.ActionRow]
+    reader: _storage.Reader, row: records.CursorRow, skipped: dict[int, records.ActionRow]
 ) -> tuple[CursorAction, ...]:
     """Return the public form of each skipped event's last action, and mark the retries that wait for a failed one."""
     listed = {position: cursor_actions.action_of(last) for position, last in skipped.items()}
@@ -320,7 +320,7 @@ def _list_skipped(
     return tuple(listed.values())
 
 
-def _next_event(reader: _store.Reader, row: records.CursorRow, cursor: int) -> tuple[Committed | None, bool]:
+def _next_event(reader: _storage.Reader, row: records.CursorRow, cursor: int) -> tuple[Committed | None, bool]:
     """Return the event at which `recover` would continue from a position, and whether the search was complete."""
     after = restores.surviving_cursor(reader, cursor, reader.head())
     # Only a read model's code knows which compacted events it needs. Its process reports those as a failure.
@@ -331,7 +331,7 @@ def _next_event(reader: _store.Reader, row: records.CursorRow, cursor: int) -> t
     event = scan.first(_PAGES_MAX)
     if event is not None or scan.is_done or row.stream is not None:
         return event, event is not None or scan.is_done
-    tails = list(islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), _STREAMS_MAX + 1))
+    tails = list(islice(_storage.checked(_storage.scan_all(reader, _storage.STREAMS)), _STREAMS_MAX + 1))
     if len(tails) > _STREAMS_MAX:
         return None, False
     epochs = streams.read_epochs(reader, {tail.key[1:].decode() for tail in tails if tail.position > after})

@@ -62,7 +62,7 @@ from journal._operator.reports.log_entries import log_entry
 from journal._operator.reports.waiting import unsettled_effects
 from journal._retention.dependents import has_row_in
 from journal._retention.history import event_position_in_key, linked_outcomes, read_outcomes
-from journal._store import EFFECTS, OPEN, UNRESOLVED, Reader, Row, Store, checked, shorten
+from journal._storage import EFFECTS, OPEN, UNRESOLVED, Reader, Row, Store, checked, shorten
 from journal.errors import CorruptRecordError
 from journal.values import LogEntry
 from journal.values.admin import Duplicate, EffectDetail

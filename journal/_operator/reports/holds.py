@@ -7,7 +7,7 @@ import re
 from itertools import islice
 from typing import Final, NamedTuple
 
-from journal import _store
+from journal import _storage
 from journal._core.holds import hold_key
 from journal._format.tables import LOST_WORK
 from journal._log.streams import read_epochs
@@ -76,7 +76,7 @@ class LackingList(NamedTuple):
     is_cut: bool
 
 
-def list_lacking(store: _store.Store, limit: int | None) -> LackingList:
+def list_lacking(store: _storage.Store, limit: int | None) -> LackingList:
     """Return what the held streams and consumers still lack. With a `limit`, the work is bounded too."""
     checked = islice(lost_work.read_all(store), None if limit is None else CHECKED_MAX)
     lacking = lost_work.describe_lacking(store, checked)
@@ -85,7 +85,7 @@ def list_lacking(store: _store.Store, limit: int | None) -> LackingList:
     return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
 
 
-def complete_streams(store: _store.Store, lacking: LackingList) -> list[str]:
+def complete_streams(store: _storage.Store, lacking: LackingList) -> list[str]:
     """Return the held streams that lack nothing, or none if the list of what is lacking is cut."""
     if lacking.is_cut:
         return []
@@ -104,15 +104,15 @@ def describe_kind(loss: Loss) -> str:
     return f"{loss['kind']} for {loss['consumer']}" if loss["kind"] in _ACTIONS_ON_EVENTS else str(loss["kind"])
 
 
-def current_position(reader: _store.Reader, loss: Loss) -> int | None:
+def current_position(reader: _storage.Reader, loss: Loss) -> int | None:
     """Return the position that the event of a lost action has now, or `None` if the journal lacks that event."""
     stream = str(loss["name"])
     epoch = read_epochs(reader, {stream})[stream]
-    (event,) = reader.get([_store.identity_key(stream, epoch.number, str(loss["op_id"]))])
+    (event,) = reader.get([_storage.identity_key(stream, epoch.number, str(loss["op_id"]))])
     return None if event is None else event.position
 
 
-def blocking_holds(reader: _store.Reader, cursor: CursorStatus) -> list[Holder]:
+def blocking_holds(reader: _storage.Reader, cursor: CursorStatus) -> list[Holder]:
     """Return the held streams, or the held consumer, for whose release a cursor's event is waiting."""
     if cursor.reason != "restored":
         return []

@@ -17,7 +17,7 @@ from journal._codec.text import format_key
 from journal._effects.ledger import read_state
 from journal._format.records import OperationRecord
 from journal._retention.history import event_position_in_key
-from journal._store import Reader
+from journal._storage import Reader
 from journal.errors import JournalError, StoredKey
 
 _WORDS: Final = re.compile(rb'"([A-Za-z][A-Za-z _-]{0,39})"')

@@ -14,7 +14,7 @@ from journal._core.validation import check_int, check_limit
 from journal._effects.ledger import event_of
 from journal._format import records
 from journal._log.streams import shown_name
-from journal._store import (
+from journal._storage import (
     PAGE_RECORDS,
     Reader,
     Row,

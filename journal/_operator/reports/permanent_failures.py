@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key, encode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions, resolutions
@@ -95,7 +95,7 @@ class Runs(NamedTuple):
     unwanted: list[str]
 
 
-def find_failures(reader: _store.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
+def find_failures(reader: _storage.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
     """Search the first `failed_max` failed effects. They can be many, so `Admin.status` leaves them out."""
     unhandled = [state for state in _scan(reader, failed_max) if ledger.is_unhandled(state.record)]
     unhandled.sort(key=attrgetter("position"), reverse=True)
@@ -107,7 +107,7 @@ def find_failures(reader: _store.Reader, indexes: cursor_actions.Indexes, failed
     )
 
 
-def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes, *, with_unwanted: bool) -> list[ledger.State]:
+def repeatable(reader: _storage.Reader, indexes: cursor_actions.Indexes, *, with_unwanted: bool) -> list[ledger.State]:
     """Return the failures that one resolution may cover: they haven't happened, and their events weren't set aside."""
     states = (
         state
@@ -119,13 +119,13 @@ def repeatable(reader: _store.Reader, indexes: cursor_actions.Indexes, *, with_u
     return [state for state in undecided if not state.record.may_have_happened]
 
 
-def _scan(reader: _store.Reader, failed_max: int | None) -> Iterator[ledger.State]:
+def _scan(reader: _storage.Reader, failed_max: int | None) -> Iterator[ledger.State]:
     """Yield the first `failed_max` failed effects, without the corrupt ones."""
     return (state for state in islice(ledger.scan_phases(reader, FAILED), failed_max) if state.problem is None)
 
 
 def _with_open_events(
-    reader: _store.Reader, indexes: cursor_actions.Indexes, candidates: Iterable[ledger.State]
+    reader: _storage.Reader, indexes: cursor_actions.Indexes, candidates: Iterable[ledger.State]
 ) -> Iterator[tuple[ledger.State, ActionRow | None]]:
     """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped."""
     failures = defaultdict(list)
@@ -152,20 +152,20 @@ def is_unwanted(entry: StoredEffectEvent) -> bool:
     return entry.is_finished_failure and not ledger.is_handled(entry)
 
 
-def recently_unwanted(reader: _store.Reader) -> Iterator[StoredEffectEvent]:
+def recently_unwanted(reader: _storage.Reader) -> Iterator[StoredEffectEvent]:
     """Yield the consumers' unwanted effects among the records in which `runs_of_failures` looks for a run."""
     entries = (row.record for row in _read_recent(reader) if isinstance(row.record, StoredEffectEvent))
     return (entry for entry in entries if entry.consumer and is_unwanted(entry))
 
 
-def consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+def consumed_event(reader: _storage.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
     """Return an effect's event, or `None` if the effect has no consumer with an intact cursor."""
     with contextlib.suppress(CorruptRecordError):  # `journal status` reports it.
         return _consumed_event(reader, key, indexes)
     return None
 
 
-def _consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+def _consumed_event(reader: _storage.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
     state = ledger.read_effect(reader, encode_key(key))
     if state is None:
         return None
@@ -185,13 +185,13 @@ def _consumed_event(reader: _store.Reader, key: Key, indexes: cursor_actions.Ind
     return ConsumedEvent(name, position, "passed" if has_passed else "unread", later_events)
 
 
-def event_position(reader: _store.Reader, key: Key) -> int:
+def event_position(reader: _storage.Reader, key: Key) -> int:
     """Return the position of the event for which a consumer has attempted an effect, or 0."""
     state = ledger.read_effect(reader, encode_key(key))
     return state.record.event_position if state is not None and state.record.consumer else 0
 
 
-def runs_of_failures(reader: _store.Reader, cursors: list[CursorStatus]) -> Runs:
+def runs_of_failures(reader: _storage.Reader, cursors: list[CursorStatus]) -> Runs:
     """Return the kinds of effect for `Status.refused_in_a_row` and `Status.unwanted_in_a_row`.
 
     All consumers count together, so one tenant's dead endpoint is left out.
@@ -210,11 +210,11 @@ def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus]) -> list[str]:
     return sorted(name for name in names if not any(other.startswith(f"{name} ") for other in names))
 
 
-def _read_recent(reader: _store.Reader) -> list[_store.Row]:
+def _read_recent(reader: _storage.Reader) -> list[_storage.Row]:
     """Return the last records of the log, or none if the whole journal has too few failures for a run."""
     prefix = ledger.phase_prefix(FAILED)
     with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
-        (failed,) = reader.locate([(prefix, _store.prefix_end(prefix))], _RUN_MIN)
+        (failed,) = reader.locate([(prefix, _storage.prefix_end(prefix))], _RUN_MIN)
         if len(failed) < _RUN_MIN:
             return []
         log = range(1, reader.head() + 1)
@@ -225,7 +225,7 @@ def _read_recent(reader: _store.Reader) -> list[_store.Row]:
     return []
 
 
-def _current_runs(rows: list[_store.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, _Run]:
+def _current_runs(rows: list[_storage.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, _Run]:
     """Return some of the permanent failures under each name since its last success or resolution."""
     runs: dict[str, _Run] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.events import crashes
 from journal._consumers.repairs import cursor_actions
@@ -34,7 +34,7 @@ STALLS: Final = {
 
 
 def first_crash(
-    reader: _store.Reader, name: str, row: records.CursorRow, effects: list[records.StoredEffectEvent]
+    reader: _storage.Reader, name: str, row: records.CursorRow, effects: list[records.StoredEffectEvent]
 ) -> records.StoredEffectEvent | None:
     """Return the first effect of an unread event that keeps ending the processes of a consumer."""
     ahead = [each for each in effects if each.consumer == name and each.event_position > row.cursor]
@@ -52,7 +52,7 @@ def stops_before(
 
 
 def with_stall(
-    reader: _store.Store,
+    reader: _storage.Store,
     status: CursorStatus,
     row: records.CursorRow,
     effects: list[records.StoredEffectEvent],
@@ -89,7 +89,7 @@ def with_stall(
 
 
 def _running_effects(
-    reader: _store.Store, status: CursorStatus, row: records.CursorRow, own: list[records.StoredEffectEvent]
+    reader: _storage.Store, status: CursorStatus, row: records.CursorRow, own: list[records.StoredEffectEvent]
 ) -> list[records.StoredEffectEvent]:
     """Return those of a consumer's effects that a live process is running."""
     intents = [each for each in own if each.phase is records.INTENT]
@@ -109,13 +109,18 @@ def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
 
 
 def _was_active(
-    reader: _store.Reader, name: str, row: records.CursorRow, unsettled: list[records.StoredEffectEvent], *, since: int
+    reader: _storage.Reader,
+    name: str,
+    row: records.CursorRow,
+    unsettled: list[records.StoredEffectEvent],
+    *,
+    since: int,
 ) -> bool:
     """Return whether a consumer's cursor, its unsettled effects or the log's last page show activity after `since`."""
     if max(row.at, row.active_at) > since:
         return True
     # One event can have effects for hours, and the consumer may be between two of them.
-    recent = reader.read_log(max(reader.head() - _store.PAGE_RECORDS, 0), _store.PAGE_RECORDS)
+    recent = reader.read_log(max(reader.head() - _storage.PAGE_RECORDS, 0), _storage.PAGE_RECORDS)
     entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
     return any(each.consumer == name and each.at > since for each in chain(unsettled, entries))
 

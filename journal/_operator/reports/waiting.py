@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._codec.text import format_count, format_duration
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions, resolutions
@@ -38,7 +38,7 @@ class WaitingRows:
 
     def __init__(
         self,
-        reader: _store.Reader,
+        reader: _storage.Reader,
         name: str,
         row: CursorRow,
         index: cursor_actions.ActionIndex,
@@ -117,7 +117,7 @@ def _count(counted: int, saved: int) -> int:
 class FailedRetries:
     """Finds the failed retry that blocks a later event. `skipped` has the last action on some skipped events."""
 
-    def __init__(self, reader: _store.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
+    def __init__(self, reader: _storage.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
         # With several workers, it blocks only its group. Only the consumer's code knows that, so assume the default.
         self._row = row
         self._is_per_stream = row.read_through is not None and row.kind == "consume"
@@ -138,26 +138,28 @@ class FailedRetries:
         return first if can_wait and first < position else None
 
 
-def failures_max(reader: _store.Reader) -> int | None:
+def failures_max(reader: _storage.Reader) -> int | None:
     """Return how many failed effects a status may read, or `None` for all.
 
     No index separates the few that need an operator from those that consumers are retrying.
     """
     retried = 0
-    for stored in _store.scan_all(reader, _store.CURSORS):
+    for stored in _storage.scan_all(reader, _storage.CURSORS):
         with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
-            row = _store.decode_row(stored, CursorRow)
+            row = _storage.decode_row(stored, CursorRow)
             if row.waiting is not None and row.cursor < row.last_read:
                 retried += row.waiting.failed
     return COUNTED_MAX if retried > COUNTED_MAX else None
 
 
-def unsettled_effects(reader: _store.Reader, failed_max: int | None) -> list[ledger.State]:
+def unsettled_effects(reader: _storage.Reader, failed_max: int | None) -> list[ledger.State]:
     """Return the open and the uncertain effects, and up to `failed_max` of the failed ones that are not final."""
-    rows = chain(islice(_store.scan_all(reader, _store.UNRESOLVED), failed_max), _store.scan_all(reader, _store.OPEN))
-    states = list(_store.checked(rows))
+    rows = chain(
+        islice(_storage.scan_all(reader, _storage.UNRESOLVED), failed_max), _storage.scan_all(reader, _storage.OPEN)
+    )
+    states = list(_storage.checked(rows))
     if failed_max is not None:
-        uncertain = _store.checked(ledger.scan_phases(reader, UNCERTAIN))
+        uncertain = _storage.checked(ledger.scan_phases(reader, UNCERTAIN))
         states += [state for state in uncertain if state.record.via is not VIA_RESOLVE]
     return list({state.record.key: state for state in states}.values())
 

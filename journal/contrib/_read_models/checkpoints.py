@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from journal import _store
+from journal import _storage
 from journal._consumers.pages import Pager
 from journal._consumers.progress import lag, ownership
 from journal._consumers.progress.failures import StuckError
@@ -90,7 +90,7 @@ class Checkpoints:
                 "Remove the cause, and then call rebuild()."
             )
 
-    def check_not_compacted(self, after: int, reader: _store.Reader) -> None:
+    def check_not_compacted(self, after: int, reader: _storage.Reader) -> None:
         """Raise `CompactedCursorError` if the read model needs a deleted event after a position."""
         model = self.model
         try:
@@ -179,7 +179,7 @@ class Checkpoints:
     def _rewind(self, position: int, *, needs_events: bool = False) -> Steps[None]:
         """Create the cursor, or move it back. Its owner can then no longer save any progress from before this call."""
 
-        def decide(reader: _store.Reader, _: object) -> _store.Write:
+        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             old = cursors.read_row(reader, self.model.name)
             self._check_name(old)
             if needs_events:
@@ -192,13 +192,13 @@ class Checkpoints:
                 kind=cursors.READ_MODEL_KIND,
                 revision=cursors.next_revision(old, now),
             )
-            rows = [(cursors.cursor_key(self.model.name), _store.encode(row))]
+            rows = [(cursors.cursor_key(self.model.name), _storage.encode(row))]
             # A read model may have to catch up before a full journal can be compacted.
-            return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
+            return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)
 
-        yield _store.Decision(decide)
+        yield _storage.Decision(decide)
 
-    def _read_own_cursor(self, store: _store.Store) -> CursorRow | None:
+    def _read_own_cursor(self, store: _storage.Store) -> CursorRow | None:
         """Read the saved cursor. A read model may take over the cursor of `project`, but only once that has stopped."""
         row = cursors.read_row(store, self.model.name)
         self._check_name(row)
@@ -228,7 +228,7 @@ class Checkpoints:
             )
 
 
-def _is_lost(stored: Checkpoint, reader: _store.Reader) -> bool:
+def _is_lost(stored: Checkpoint, reader: _storage.Reader) -> bool:
     """Return whether the tables have an event that the journal has lost."""
     head = reader.head()
     return stored.position > head or restores.surviving_cursor(reader, stored.position, head) != stored.position

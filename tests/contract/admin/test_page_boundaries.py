@@ -20,7 +20,7 @@ def test_every_refusal_is_listed(j: Journal, monkeypatch: pytest.MonkeyPatch) ->
 
     j.append_all("orders", ORDERS)
     j.recover("mailer", intents=intents, start="beginning")
-    monkeypatch.setattr("journal._store.PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 1)
 
     assert sorted(str(each.record.key) for each in Admin(j).attention(failed=True)) == NAMES
 

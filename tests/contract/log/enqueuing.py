@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 import journal
-from journal._store import OUTBOX, Pending, Write, pack_u64
+from journal._storage import OUTBOX, Pending, Write, pack_u64
 from tests.support.outbox import stored_entry
 from tests.support.postgres import connect
 

@@ -14,7 +14,7 @@ import pytest
 import journal
 from journal import Journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._store import Write, scan_all
+from journal._storage import Write, scan_all
 from journal.admin import Admin
 from journal.values import Finding
 from tests.support import models

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._store import HELD, OUTBOX, REFUSED, pack_u64
+from journal._storage import HELD, OUTBOX, REFUSED, pack_u64
 from journal.admin import Admin
 from tests.contract.conftest import Facade, SyncFacade
 from tests.support.outbox import stored_entry

@@ -10,7 +10,7 @@ import pytest
 import journal
 from journal._format.records import OutboxRow
 from journal._log import outbox, outbox_entries
-from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
+from journal._storage import OUTBOX, Pending, Row, Write, encode, pack_u64
 from journal.admin import Admin
 from tests.support.cli import json_logger, run
 

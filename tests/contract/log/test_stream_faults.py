@@ -15,7 +15,7 @@ from journal._format.records import CompactionRecord, DeletionRow
 from journal._format.tables import FLOORS
 from journal._retention import pruning
 from journal._runtime import state_cache
-from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, STREAMS, encode, pack_u64
+from journal._storage import DELETIONS, EPOCHS, PAGE_RECORDS, STREAMS, encode, pack_u64
 from journal.errors import (
     CompactedCursorError,
     CorruptRecordError,
@@ -334,7 +334,7 @@ def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch
 
 
 def test_long_keys_with_common_prefix_stay_sorted_across_pages(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._store.PAGE_RECORDS", 2)
+    monkeypatch.setattr("journal._storage.PAGE_RECORDS", 2)
     keys = sorted(["a", "z", *("x" * length + end for length in (477, 478, 479, 600) for end in ("", *"abcde"))])
     for number, key in enumerate(keys):
         (accept if number % 3 else leave_open)(j, key)

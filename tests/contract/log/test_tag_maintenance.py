@@ -10,7 +10,7 @@ import pytest
 from journal import Journal, Tag, Transaction
 from journal._format.tables import TAG_COMPLETE, TAG_MARKS, tag_value_key
 from journal._runtime.group_commit import GroupCommit
-from journal._store import pack_u64, scan_all
+from journal._storage import pack_u64, scan_all
 from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCompactionError, JournalBusyError, JournalFullError
 from tests.support import lmdb_files, rows

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, _store
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, _storage
 from journal.admin import Admin
 from journal.errors import EffectConflictError
 from recovery import Stop
@@ -293,14 +293,14 @@ def test_allowing_changes_through_a_harmless_one_stops_at_the_next(payroll: Payr
 
 
 def test_command_with_a_random_stream_stops_although_rc6_has_allowed_its_change(payroll: Payroll) -> None:
-    def allow_as_rc6_did(reader: _store.Reader, _: object) -> _store.Write:
-        restore = _store.read_restored(reader)
+    def allow_as_rc6_did(reader: _storage.Reader, _: object) -> _storage.Write:
+        restore = _storage.read_restored(reader)
         assert restore
         allowed = replace(restore, ignored_changes={"command": reader.head()})
-        return _store.Write(rows=[(_store.RESTORED_KEY, _store.encode(allowed))])
+        return _storage.Write(rows=[(_storage.RESTORED_KEY, _storage.encode(allowed))])
 
     def commit() -> Any:
-        yield _store.Decision(allow_as_rc6_did)
+        yield _storage.Decision(allow_as_rc6_did)
 
     payroll.j.execute(pay_in_new_stream, "bob", key="may")
     payroll.lose_disk()

@@ -8,7 +8,7 @@ import pytest
 import journal
 from journal import Committed, Intent, NotPerformed
 from journal._consumers.progress.cursor_rows import CursorView
-from journal._store import Write
+from journal._storage import Write
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until

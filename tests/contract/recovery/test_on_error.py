@@ -8,7 +8,7 @@ import pytest
 
 from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Refused, Retry
 from journal._format.tables import TIMER_HOOKS, TIMER_LISTS
-from journal._store import Write
+from journal._storage import Write
 from journal.admin import Admin
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising

@@ -16,7 +16,7 @@ from journal._consumers.progress import deferred
 from journal._consumers.repairs.known_actions import KnownActions
 from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
 from journal._log.cursors import cursor_key, read_row
-from journal._store import encode, scan_all
+from journal._storage import encode, scan_all
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.races import Races

@@ -161,7 +161,7 @@ def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tm
     with pytest.raises(ValueError, match="cannot read"):
         shop.j.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"])
     with (
-        mock.patch("journal._store.PAGE_RECORDS", 2),
+        mock.patch("journal._storage.PAGE_RECORDS", 2),
         mock.patch.object(logged_effects, "remember", partial(fail_in_last_batch, logged_effects.remember)),
         pytest.raises(RuntimeError),
     ):

@@ -6,7 +6,7 @@ import pytest
 
 from journal import Journal, Refused, Transaction
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._store import scan_all
+from journal._storage import scan_all
 from journal._timers.rows import STREAMS_PER_COMMIT
 from journal.errors import CorruptRecordError
 from journal.testing import ManualClock

@@ -10,7 +10,7 @@ import pytest
 import journal
 from journal import AlreadyCommitted, Committed
 from journal._retention import compaction
-from journal._store import DELETIONS, scan_all
+from journal._storage import DELETIONS, scan_all
 from journal.errors import CompactedCursorError
 from tests.faults.crash.support.injection import CrashInjector
 from tests.faults.crash.support.service import Delivery, Workspace

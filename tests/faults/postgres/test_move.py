@@ -20,7 +20,7 @@ from journal._backends import transfer
 from journal._backends.lmdb import endpoint
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
-from journal._store import IDENTITIES, Pending, Write, digest, identity_key
+from journal._storage import IDENTITIES, Pending, Write, digest, identity_key
 from journal.admin import Admin
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql

@@ -15,7 +15,7 @@ from journal import Committed, Intent, Journal
 from journal._log.cursors import cursor_key
 from journal._runtime.handle import import_postgres
 from journal._runtime.watcher import Watcher
-from journal._store import read_ahead
+from journal._storage import read_ahead
 from journal.admin import Admin
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.network import Proxy

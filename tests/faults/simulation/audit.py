@@ -30,7 +30,7 @@ from journal._format.records import (
 )
 from journal._log.snapshots import StaleStateError
 from journal._runtime.singleflight import current_scope
-from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
+from journal._storage import EFFECTS, Decision, Pending, Row, read_restored, superseded
 from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from journal._effects.calls import EffectCall, Progress
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log import restores
-from journal._store import STREAMS, Write
+from journal._storage import STREAMS, Write
 from recovery import Verdict
 from recovery.halts import Halts
 from recovery.scheduling.scheduler import Scheduler

@@ -11,7 +11,7 @@ import journal
 from journal import Committed, Reducer, Refused, Transaction
 from journal._codec.keys import decode_key
 from journal._format.records import OperationRecord, StepRecord
-from journal._store import Row
+from journal._storage import Row
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.simulation import Events, Simulation
 from tests.support.stubs import Boom

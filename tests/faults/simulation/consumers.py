@@ -11,7 +11,7 @@ from journal import Committed, Intent, Retry
 from journal._consumers.progress.failures import FatalError
 from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
-from journal._store import Row
+from journal._storage import Row
 from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call

@@ -17,7 +17,7 @@ from journal._backends.gaps import decide_gap
 from journal._backends.memory import MemoryStore
 from journal._effects.ledger import record_of
 from journal._format.records import RestoredRow, StoredEffectEvent
-from journal._store import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
+from journal._storage import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
 from tests.faults.simulation.providers import Provider

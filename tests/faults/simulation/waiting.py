@@ -11,7 +11,7 @@ from journal._consumers.repairs.cursor_actions import read_actions
 from journal._format.records import INTENT, CursorRow, FailedRow, OperationRecord, StoredEffectEvent
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log.cursors import read_row
-from journal._store import Row
+from journal._storage import Row
 from tests.faults.simulation.audit import SETTLED, is_open
 
 if TYPE_CHECKING:

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, _store
+from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, _storage
 from journal._backends.lmdb.reader import Snapshot
 from journal.testing import ManualClock
 from tests.support.restores import Placed
 from tests.support.stubs import Stub
 
-RESTORE_PREFIXES = (_store.RESTORED_KEY, _store.LOGGED_EFFECTS, _store.LOGGED_CONTENTS)
+RESTORE_PREFIXES = (_storage.RESTORED_KEY, _storage.LOGGED_EFFECTS, _storage.LOGGED_CONTENTS)
 
 
 @pytest.fixture

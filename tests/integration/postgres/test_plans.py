@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._store import STREAMS, Decision, Pending, Reader, Write, prefix_end
+from journal._storage import STREAMS, Decision, Pending, Reader, Write, prefix_end
 from tests.support.postgres import Cluster, connect, run, sql, wait_for_row
 from tests.support.usernames import SERVICE, Registered, register
 

@@ -10,7 +10,7 @@ import pytest
 import journal
 from journal._format.records import LogRecord, Phase, StoredEffectEvent, SubmissionRecord
 from journal._format.tables import DATA_TABLES, INDEX_TABLES
-from journal._store import Reader, prefix_end
+from journal._storage import Reader, prefix_end
 from tests.support import postgres
 from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, archive_path, fixtures_of
 

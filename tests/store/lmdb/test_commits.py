@@ -15,7 +15,7 @@ import journal
 from journal._backends.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
 from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
-from journal._store import (
+from journal._storage import (
     CURSORS,
     STEPS,
     Conflict,

@@ -21,7 +21,7 @@ import pytest
 import journal
 from journal._backends.lmdb import environment, reader
 from journal._backends.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
-from journal._store import CURSOR_ACTIONS, META
+from journal._storage import CURSOR_ACTIONS, META
 from journal.admin import Admin
 from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import flip, read_rows, write_rows

@@ -19,7 +19,7 @@ from journal._backends.lmdb.format import HEADER_KEY, LOG, OWNERS, RANGES, TABLE
 from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
 from journal._format.tables import TAG_RESETS
-from journal._store import (
+from journal._storage import (
     EFFECTS,
     INDEX_TABLES,
     OPEN,

@@ -14,7 +14,7 @@ import journal
 from journal._backends.lmdb import backup, environment, paths, store as store_module, vacuum
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.store import LmdbStore
-from journal._store import (
+from journal._storage import (
     CURSORS,
     Receipt,
     Write,

@@ -18,7 +18,7 @@ from journal._format.records import (
     SubmissionRecord,
     is_erased,
 )
-from journal._store import (
+from journal._storage import (
     digest,
     encode,
 )

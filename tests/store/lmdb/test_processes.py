@@ -17,7 +17,7 @@ import journal
 from journal._backends.lmdb import environment, locking, owners, paths, vacuum
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.store import LmdbStore
-from journal._store import (
+from journal._storage import (
     Receipt,
 )
 from journal._support import files, locks, system

@@ -10,7 +10,7 @@ from journal import Journal
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
 from journal._runtime.handle import import_postgres
-from journal._store import (
+from journal._storage import (
     CURSORS,
     STEPS,
     Decision,

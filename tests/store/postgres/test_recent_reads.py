@@ -18,7 +18,7 @@ from journal._effects.ledger import phase_prefix
 from journal._format.records import FAILED, INTENT
 from journal._log.cursors import cursor_key
 from journal._runtime.handle import import_postgres
-from journal._store import CURSORS, EPOCHS, HELD, OUTBOX, RESTORED_KEY, STREAMS, prefix_end
+from journal._storage import CURSORS, EPOCHS, HELD, OUTBOX, RESTORED_KEY, STREAMS, prefix_end
 from journal.admin import Admin
 from journal.errors import JournalError
 from tests.support.operators import BY

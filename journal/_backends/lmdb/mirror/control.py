@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal import _store
+from journal import _storage
 from journal._backends.lmdb import levels, paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.mirror import format as mirror_format, setting, writer
@@ -104,7 +104,7 @@ class MirrorControl:
             self._mirror.lock(mirror)
             for file in range(len(FILE_NAMES)):
                 mirror.write_header(file, mark)
-        row = MirrorRow(os.path.realpath(directory), os.path.realpath(self._journal), next_key=_store.META)
+        row = MirrorRow(os.path.realpath(directory), os.path.realpath(self._journal), next_key=_storage.META)
         files.flush(row.directory)
         with contextlib.suppress(OSError):  # The directory itself may be new. Its parent need not be readable.
             files.flush(os.path.dirname(row.directory))

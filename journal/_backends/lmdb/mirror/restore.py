@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import BinaryIO, Final, NamedTuple
 
-from journal import _store
+from journal import _storage
 from journal._backends import former_jobs
 from journal._backends.lmdb import owners
 from journal._backends.lmdb.environment import open_private
@@ -104,7 +104,7 @@ def _merge(frames: Iterator[Frame]) -> Iterator[tuple[Changes, Mark]]:
     for frame in frames:
         changes.update(frame.changes())
         size += len(frame.body)
-        if size >= _store.PAGE_BYTES_MAX:
+        if size >= _storage.PAGE_BYTES_MAX:
             yield changes, frame.mark
             changes, size = {}, 0
     if size:

@@ -11,7 +11,7 @@ from journal import Committed, Journal, Transaction
 from journal._consumers.pages import Pager
 from journal._effects import lookups, outcomes
 from journal._log.tags.reading import TagSelection
-from journal._store import Row
+from journal._storage import Row
 from journal.contrib._read_models.tables import _SAVE, Tables
 from tests.faults.chaos.shop import bank, ledger
 from tests.faults.simulation.bugs import CONSUMER_BUGS, Bug

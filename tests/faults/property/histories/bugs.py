@@ -4,7 +4,7 @@ import functools
 from typing import Any
 
 from journal._runtime.group_commit import GroupCommit
-from journal._store import EMPTY_STREAM, Conflict, Pending, Write
+from journal._storage import EMPTY_STREAM, Conflict, Pending, Write
 
 
 def stale_guard(opened: Any) -> None:

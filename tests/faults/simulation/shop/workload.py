@@ -20,7 +20,7 @@ from journal._core import holds
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, OperationRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
 from journal._restore import lost_work
-from journal._store import LOG_SECRET_KEY, Pending, Receipt, Row, Write, encode
+from journal._storage import LOG_SECRET_KEY, Pending, Receipt, Row, Write, encode
 from journal._timers.firing import _OutdatedError
 from journal.admin import Admin
 from journal.errors import EffectConflictError, InvalidOperationError
