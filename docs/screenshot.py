@@ -89,7 +89,7 @@ def stuck_consumer(j: journal.Journal) -> Iterator[None]:
             raise LookupError("no tax rate for the region 'XI'")
         return []
 
-    with j.consumer("invoices", intents=invoices, start="beginning", retry=journal.Retry(attempts=1)):
+    with j.consumer("invoices", intents=invoices, start="beginning", retry=journal.Retry(stuck_after=1)):
         failed.wait()
         time.sleep(1)  # for the consumer to store its failure
         yield

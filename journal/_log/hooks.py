@@ -46,10 +46,6 @@ class _PositionalFields(msgspec.Struct, Generic[State_co], frozen=True):
     initial: Callable[[], State_co]
     apply: Callable[[Any, Any], State_co]
     type: Any
-    snapshot_every: int = 100
-    version: int = 1
-    upgrade: Callable[[Any], Any] | None = None
-    envelope: bool = False
 
 
 class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
@@ -58,7 +54,7 @@ class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
     For example, `Reducer(initial=lambda: 0, apply=lambda total, event: total + event["amount"], type=int)` adds up
     amounts. Pass it to `journal.open` as `state`, and read the state with `Journal.load`. The functions must have no
     side effects, and must not call a journal. For several kinds of stream, pass a list of reducers, each with a
-    `prefix`. Pass `copy`, `prefix` and `events` by keyword.
+    `prefix`. Pass everything after `type` by keyword.
 
     The journal saves a snapshot of the state now and then, so that it doesn't have to replay every event. When you
     change `version`, `prefix` or the structure of `type`, it recomputes the state from the first event.
@@ -93,6 +89,10 @@ class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
         ValueError: `snapshot_every` is less than 1, `version` is negative, or `prefix` is too long for a stream.
     """
 
+    snapshot_every: int = 100
+    version: int = 1
+    upgrade: Callable[[Any], Any] | None = None
+    envelope: bool = False
     copy: bool = True
     prefix: str = ""
     events: Any = object

@@ -17,7 +17,7 @@ from tests.support.payouts import Payouts
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
 
-EAGER = Retry(attempts=1_000, initial=0.001, maximum=0.01)
+EAGER = Retry(stuck_after=1_000, initial=0.001, maximum=0.01)
 
 
 def unanswered_charge(event: Committed) -> Iterator[Intent]:

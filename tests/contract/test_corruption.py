@@ -334,7 +334,7 @@ def test_corrupt_operation_blocks_its_own_stream_only(corrupt_journal: Journal) 
 def test_corrupt_effect_stops_recovery(corrupt_journal: Journal) -> None:
     called = unused()
 
-    settled = corrupt_journal.recover(0, intents=lambda _: [Intent("bad", called, called)], stream="fine")
+    settled = corrupt_journal.recover(0, intents=lambda _: [Intent("bad", called, reconcile=called)], stream="fine")
 
     stop = settled.stopped
     assert stop is not None

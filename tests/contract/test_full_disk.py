@@ -212,7 +212,7 @@ def test_recovery_raises_on_full_disk_and_resumes_without_duplicates(j: Journal,
     runs = [Stub("m"), Stub(lambda: fill_disk(j, disk) and "m"), Stub("m"), Stub("m")]
 
     def intents(committed: Any) -> list[Intent]:
-        return [Intent(committed.op_id, runs[committed.data], unused())]
+        return [Intent(committed.op_id, runs[committed.data], reconcile=unused())]
 
     with pytest.raises(JournalFullError):
         j.recover(intents=intents, stream="s")

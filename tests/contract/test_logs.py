@@ -92,7 +92,7 @@ def test_intent_and_outcome_are_logged(logged_journal: Journal, logger: Recordin
 def test_recovered_outcomes_log_elapsed_time(logged_journal: Journal, logger: RecordingLogger) -> None:
     logged_journal.append_all("s", [("1", 1), ("2", 2)])
 
-    logged_journal.recover(intents=lambda c: [Intent((c.op_id, n), Stub("proof"), unused()) for n in (1, 2)])
+    logged_journal.recover(intents=lambda c: [Intent((c.op_id, n), Stub("proof"), reconcile=unused()) for n in (1, 2)])
 
     assert all(line.values["elapsed_ms"] >= 0 for line in logger.named("effect_accepted"))
     assert not any("elapsed_ms" in line.values for line in logger.named("effect_intended"))
@@ -170,7 +170,7 @@ def test_stopped_recovery_logs_warning(logged_journal: Journal, logger: Recordin
 
 def test_recovery_logs_every_effect_record(logged_journal: Journal, logger: RecordingLogger) -> None:
     logged_journal.append_all("s", [("1", 1), ("2", 2)])
-    logged_journal.recover(0, intents=lambda c: [Intent(("k", c.op_id), Stub(1), unused())])
+    logged_journal.recover(0, intents=lambda c: [Intent(("k", c.op_id), Stub(1), reconcile=unused())])
 
     assert [line.values["position"] for line in logger.named("effect_intended")] == [3, 5]
     assert [line.values["position"] for line in logger.named("effect_accepted")] == [4, 6]
@@ -185,7 +185,7 @@ def test_payloads_and_proofs_are_never_logged(logged_journal: Journal, logger: R
     leave_open(logged_journal, "o")
     logged_journal.effect("o", run=unused(), reconcile=Stub(secret))
     accept(logged_journal, "k", request={"body": secret})
-    logged_journal.recover(0, intents=lambda _: [Intent("k", unused(), unused())])
+    logged_journal.recover(0, intents=lambda _: [Intent("k", unused(), reconcile=unused())])
 
     assert logger.lines
     assert [line for line in logger.lines if secret in repr(line)] == []
@@ -265,7 +265,7 @@ def test_logger_is_called_on_calling_thread(logged_journal: Journal, logger: Rec
     accept(logged_journal, "k")
     logged_journal.append("s", 1, op_id="1")
     leave_open(logged_journal, "o")
-    logged_journal.recover(0, intents=lambda _: [Intent("n", Stub(1), unused())])
+    logged_journal.recover(0, intents=lambda _: [Intent("n", Stub(1), reconcile=unused())])
 
     assert {line.thread for line in logger.lines} == {facade.thread}
 
@@ -287,9 +287,9 @@ def test_logger_exception_does_not_affect_calls(open_journal: Callable[..., Jour
     leave_uncertain(j, "u")
     assert j.run_effect("r", lambda: 1) == 1
     assert j.step("s", lambda: 2) == 2
-    settled = j.recover(0, intents=lambda _: [Intent("n", run, unused())])
+    settled = j.recover(0, intents=lambda _: [Intent("n", run, reconcile=unused())])
     assert (settled, settled.stopped) == (1, None)
-    stopped = j.recover(0, intents=lambda _: [Intent("bad", Stub(Boom("no")), unused())])
+    stopped = j.recover(0, intents=lambda _: [Intent("bad", Stub(Boom("no")), reconcile=unused())])
     assert stopped.stopped is not None
     assert run.count == 2
     j.close()

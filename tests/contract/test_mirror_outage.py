@@ -23,7 +23,7 @@ from tests.support.volumes import Volume
 pytestmark = [pytest.mark.lmdb, pytest.mark.not_on("win32", reason="a directory with open files cannot be renamed")]
 
 Open = Callable[..., Journal]
-ONCE = Retry(attempts=1)
+ONCE = Retry(stuck_after=1)
 
 
 @pytest.fixture(autouse=True)

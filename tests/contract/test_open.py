@@ -358,7 +358,7 @@ def test_callback_with_wrong_signature_is_rejected_before_writing(path: Path, st
     """Otherwise an invalid `reconcile` would go unnoticed until after a crash."""
     run = unused()
     takes_one_argument: Callable[..., Any] = lambda order: order  # noqa: E731 - tests the signature of a lambda
-    wrong = Intent("k", run, takes_one_argument)
+    wrong = Intent("k", run, reconcile=takes_one_argument)
     calls: dict[str, Callable[[Any], Any]] = {
         "run": lambda j: j.effect("k", run=takes_one_argument, reconcile=unused()),
         "reconcile": lambda j: j.effect("k", run=run, reconcile=takes_one_argument),

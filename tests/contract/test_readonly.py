@@ -92,7 +92,7 @@ def test_all_queries_work(reader: Journal) -> None:
 
 
 def test_settled_operations_are_recovered(reader: Journal) -> None:
-    settled = reader.recover(0, intents=lambda _: [Intent("accepted", unused(), unused())])
+    settled = reader.recover(0, intents=lambda _: [Intent("accepted", unused(), reconcile=unused())])
 
     assert (settled, settled.stopped, settled.reused) == (1, None, 1)
 

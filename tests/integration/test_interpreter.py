@@ -21,8 +21,9 @@ logging.basicConfig(level=logging.DEBUG, filename="log")
 imported = set(sys.modules)
 with journal.open("j", events=Model | Plain, state=journal.Reducer(int, lambda n, _: n + 1, int)) as j:
     j.append_all("s", [("1", Model(at=datetime.date.min)), ("2", Plain(decimal.Decimal(1)))])
+    intents = lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, reconcile=str, request=c.data)]
     for _ in range(2):
-        j.recover(intents=lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, str, c.data)], concurrency=2)
+        j.recover(intents=intents, concurrency=2)
     j.compact("s", 1, past_effects=["1"]), list(j.verify(deep=True)), j.backup("backup"), j.vacuum()
 # Forks wait for these two imports.
 print(sorted(set(sys.modules) - imported - {"lmdb._envid", "pydantic.type_adapter"}))

@@ -62,7 +62,7 @@ class Club:
             # The provider's key has no ID of an event, so a timer that fires under two IDs shows as a duplicate.
             run = partial(self._send, event.stream, name)
             look_up = partial(self.provider.look_up, (event.stream, name))
-            return Intent(event.effect_key(name), run, look_up, **options)
+            return Intent(event.effect_key(name), run, reconcile=look_up, **options)
 
         def undo(_error: Exception) -> list[Intent]:
             return [step("release"), step("apologize")]

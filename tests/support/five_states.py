@@ -56,7 +56,7 @@ def outage(folder: Path) -> Iterator[journal.Journal]:
         Tenants(j).append("ann-1", "bob-1", "cat-1", "dan-1", "eve-1", "fay-1")
     with journal.open(folder / JOURNAL, grace=3_600) as j:
         tenants = Tenants(j)
-        retry = journal.Retry(attempts=1_000_000, initial=0.05, maximum=60)
+        retry = journal.Retry(stuck_after=1_000_000, initial=0.05, maximum=60)
         with tenants.running(intents=intents, concurrency=2, retry=retry):
             wait_until(lambda: tenants.status().blocked_groups == 4)
             wait_until(lambda: tenants.status().is_at_limit)

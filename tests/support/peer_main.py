@@ -173,7 +173,9 @@ def append(
 
 def append_with_state(path: str, *, provider: str, version: int, snapshot_every: int) -> None:
     """Append each number received, using a subtracting reducer, and report the state."""
-    reducer = journal.Reducer(lambda: 0, lambda state, entry: state - entry["n"], int, snapshot_every, version)
+    reducer = journal.Reducer(
+        lambda: 0, lambda state, entry: state - entry["n"], int, snapshot_every=snapshot_every, version=version
+    )
     with journal.open(path, state=reducer) as j:
         while number := read_command():
             j.append("s", {"n": int(number)}, op_id=number)

@@ -10,7 +10,7 @@ from journal.values.admin import CursorStatus
 from tests.support.async_adapter import LoopJournal, admin_of
 from tests.support.threads import wait_until
 
-QUICK = Retry(initial=0.01, maximum=0.05, attempts=10**6)
+QUICK = Retry(initial=0.01, maximum=0.05, stuck_after=10**6)
 
 
 def running(model: ReadModel, j: Any, retry: Retry = QUICK) -> AbstractContextManager[Any]:

@@ -48,7 +48,7 @@ class Receipts:
     @contextlib.contextmanager
     def running(self, *, weeks_ago: int = 0) -> Iterator[journal.Journal]:
         """Run the consumer. It is stuck after one failure, and then waits for an hour."""
-        retry = journal.Retry(attempts=1, initial=3_600, maximum=3_600)
+        retry = journal.Retry(stuck_after=1, initial=3_600, maximum=3_600)
         offset = weeks_ago * _WEEK_NANOSECONDS
         with (
             journal.open(self.location, events=str, clock=lambda: time.time_ns() - offset) as j,

@@ -49,7 +49,7 @@ class Shop(Workers):
         """Wait until the stored events have settled, except for the orders of "poison", whose charges keep failing."""
         for event in list(self.journal.read()):
             if event.data.get("customer") != "cus_poison":
-                self.journal.wait_for_cursor("orders", event.position, TIMEOUT_SECONDS, only=True)
+                self.journal.wait_for_cursor("orders", event.position, timeout=TIMEOUT_SECONDS, only=True)
 
     def advance(self, duration: timedelta) -> None:
         """Advance the clock once the shop is idle, so that no request outlasts its grace period."""

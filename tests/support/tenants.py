@@ -14,9 +14,9 @@ from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
 DAY = 86_400
-PATIENT = Retry(attempts=1_000_000, initial=DAY, maximum=DAY)
+PATIENT = Retry(stuck_after=1_000_000, initial=DAY, maximum=DAY)
 """Neither retries an event during a test, nor lets it become stuck."""
-EAGER = Retry(attempts=1_000_000, initial=0.0001, maximum=0.0001)
+EAGER = Retry(stuck_after=1_000_000, initial=0.0001, maximum=0.0001)
 """Does not pause between probes, so that many streams fail quickly."""
 
 

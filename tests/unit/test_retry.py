@@ -19,8 +19,8 @@ def test_jitter_shortens_a_delay_by_at_most_half() -> None:
 @pytest.mark.parametrize(
     "name,value,error",
     [
-        ("attempts", 0, ValueError),
-        ("attempts", True, TypeError),
+        ("stuck_after", 0, ValueError),
+        ("stuck_after", True, TypeError),
         ("factor", 0.5, ValueError),
         ("initial", timedelta(seconds=-1), ValueError),
         ("initial", "1", TypeError),

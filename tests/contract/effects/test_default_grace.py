@@ -173,7 +173,7 @@ def test_consumer_wakes_when_the_period_ends_and_is_not_stuck(open_default: Open
     position = j.append("orders", {}, op_id="1").position
     j.recover(0, intents=intents)
     clock.advance(GRACE - SECOND // 100)
-    hourly = Retry(attempts=1, initial=3600, maximum=3600)
+    hourly = Retry(stuck_after=1, initial=3600, maximum=3600)
 
     BackgroundCall(lambda: j.consume("charges", intents=intents, start="beginning", retry=hourly))
     wait_until(lambda: log.named("consumer_failed") or log.named("consumer_stuck"))

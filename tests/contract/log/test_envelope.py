@@ -16,7 +16,7 @@ def remember(seen: Seen, envelope: Envelope[Decimal]) -> Seen:
 
 
 def test_envelope_is_the_same_at_append_and_at_replay(open_journal: Callable[..., Journal]) -> None:
-    with open_journal(events=Decimal, state=Reducer(list, remember, Seen, 2, envelope=True)) as j:
+    with open_journal(events=Decimal, state=Reducer(list, remember, Seen, snapshot_every=2, envelope=True)) as j:
         j.append("other", Decimal(0), op_id="a")
         j.append("s", Decimal(1), op_id="a", actor="ann")
         j.append_all("s", [("b", Decimal(2)), ("c", Decimal(3))], actor="bob")

@@ -354,7 +354,7 @@ def test_recovery_of_unconfirmed_copy_accepts_and_runs_no_new_effect(
         if number == 3:
             return [Intent("nobody", unused())]
         key = ("mail", number)
-        return [Intent(key, lambda: provider.deliver(key), lambda: prove(key))]
+        return [Intent(key, lambda: provider.deliver(key), reconcile=lambda: prove(key))]
 
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
 
@@ -380,7 +380,7 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
 
     def intents(committed: Any) -> list[Intent]:
         key = committed.op_id
-        return [Intent(key, lambda: provider.deliver(key), lambda: find(key), grace=30)]
+        return [Intent(key, lambda: provider.deliver(key), reconcile=lambda: find(key), grace=30)]
 
     append(j, "unsent")
     append(j, "sent")

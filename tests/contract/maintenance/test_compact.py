@@ -433,7 +433,7 @@ def test_effect_started_by_recover_blocks_compaction_under_any_key(
     fill(j, 3)
     fill(j, 1, "t")
     for _ in range(rounds):
-        j.recover(1, intents=lambda _: [Intent("charge", Stub(error()), Stub(None))])
+        j.recover(1, intents=lambda _: [Intent("charge", Stub(error()), reconcile=Stub(None))])
     assert [record.phase for record in j.effects()] == [phase]
 
     with pytest.raises(InvalidCompactionError, match="through 1 at most") as caught:

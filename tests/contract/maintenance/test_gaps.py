@@ -171,7 +171,7 @@ def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: st
     transfer = [("ann", "debit", -5), ("bob", "credit", 5)]
     with journal.open(source) as j:
         committed = j.append_across(transfer)
-        options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(attempts=1, initial=3600)}
+        options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(stuck_after=1, initial=3600)}
         call = BackgroundCall(lambda: j.consume("saved", **options))
         wait_until(lambda: Admin(j).status().cursors[0].is_stuck)
         log = list(j.log())

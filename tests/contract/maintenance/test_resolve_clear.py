@@ -212,7 +212,7 @@ def settle_by(mode: str) -> Callable[[Journal, Any], Any]:
 
     def recover(j: Journal, run: Any) -> Any:
         j.append("s", {}, op_id="a")
-        stop = j.recover(0, intents=lambda _: [Intent("k", run, unused())]).stopped
+        stop = j.recover(0, intents=lambda _: [Intent("k", run, reconcile=unused())]).stopped
         if stop is not None and stop.error is not None:
             raise stop.error
 

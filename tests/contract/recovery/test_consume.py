@@ -90,7 +90,7 @@ def test_stuck_consumer_keeps_retrying_and_progress_resets_the_count(open_journa
     last = order(j, "2")
     send = Stub(Boom(), Boom(), Boom(), "sent", Boom(), "sent")
 
-    consume(j, send, retry=Retry(attempts=2, initial=0.001))
+    consume(j, send, retry=Retry(stuck_after=2, initial=0.001))
     j.wait_for_cursor("mail", last)
 
     assert send.calls == [("1",)] * 4 + [("2",)] * 2

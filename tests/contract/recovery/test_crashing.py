@@ -57,7 +57,9 @@ def reports(open_journal: Callable[..., Journal]) -> Reports:
 
 @pytest.mark.parametrize("culprit", ["intents", "lookup"])
 def test_force_skips_an_event_that_saves_no_failure(reports: Reports, culprit: str) -> None:
-    reports.instead["huge"] = sys.exit if culprit == "intents" else lambda: [Intent("huge", sys.exit, sys.exit)]
+    reports.instead["huge"] = (
+        sys.exit if culprit == "intents" else lambda: [Intent("huge", sys.exit, reconcile=sys.exit)]
+    )
     reports.crash(2)
     with pytest.raises(ValueError, match="use force"):
         reports.admin.skip_event("exports", reports.at["huge"], **BY)
@@ -140,7 +142,7 @@ def test_ordinary_failure_after_interruptions_is_not_stuck_while_retries_remain(
     failing = [Intent("export", lambda: 1 / 0, idempotent="forever")]
     admin = Admin(j)
 
-    with j.consumer("exports", intents=lambda _: failing, retry=Retry(attempts=100, initial=3600, maximum=3600)):
+    with j.consumer("exports", intents=lambda _: failing, retry=Retry(stuck_after=100, initial=3600, maximum=3600)):
         wait_until(lambda: "ZeroDivisionError" in (admin.status().cursors[0].error or ""))
 
     assert not admin.status().cursors[0].is_stuck

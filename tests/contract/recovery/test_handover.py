@@ -103,7 +103,7 @@ def test_two_old_processes_do_not_pass_the_cursor_back_and_forth(releases: Open,
     owner_errors, standby_errors = Stub(None), Stub(None)
     owner, standby = releases(OLD_EVENTS, on_error=owner_errors), releases(OLD_EVENTS, on_error=standby_errors)
     new = releases(NEW_EVENTS)
-    retry = Retry(initial=0.1, maximum=0.1, attempts=1)
+    retry = Retry(initial=0.1, maximum=0.1, stuck_after=1)
 
     with consumer(owner, Stub("sent"), concurrency=concurrency, retry=retry):
         new.wait_for_cursor("mail", new.append("order-1", Ordered(), op_id="ordered").position)
@@ -123,7 +123,7 @@ def test_new_release_that_is_stuck_backs_off_although_an_old_one_takes_over(rele
     def faulty_intents(event: Committed) -> list[Intent]:
         raise ValueError("a bug in the new release")
 
-    with consumer(new, Stub(), intents=faulty_intents, retry=Retry(initial=3600, maximum=3600, attempts=1)):
+    with consumer(new, Stub(), intents=faulty_intents, retry=Retry(initial=3600, maximum=3600, stuck_after=1)):
         wait_until(lambda: status_of(new).is_stuck)
         with consumer(old, Stub(), retry=Retry(initial=0.1, maximum=0.1)):
             wait_until(lambda: len(old_errors.calls) >= 12 or len(new_errors.calls) > 1)

@@ -388,7 +388,7 @@ def test_only_the_oldest_stuck_event_repeats_its_log_line(payroll: Payroll) -> N
     payroll.freeze("ann", "bob")
     payroll.add("ann 1", "bob 1")
 
-    with payroll.consumer(retry=Retry(attempts=2, initial=0.001, maximum=0.001)):
+    with payroll.consumer(retry=Retry(stuck_after=2, initial=0.001, maximum=0.001)):
         wait_until(lambda: min(payroll.calls.count("ann 1"), payroll.calls.count("bob 1")) >= 8)
         assert len(payroll.failures("ann 1")) >= 7
         assert len(payroll.failures("bob 1")) < payroll.calls.count("bob 1") - 1

@@ -114,7 +114,7 @@ def test_read_model_stops_before_the_commit_that_fails(
     view.start(
         j,
         apply=lambda page: view.extend([each for each in page if 1 / each.data]),
-        retry=Retry(attempts=2, initial=0.001),
+        retry=Retry(stuck_after=2, initial=0.001),
     )
     wait_until(lambda: log.named("consumer_stuck"))
 

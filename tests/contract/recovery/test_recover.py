@@ -38,7 +38,7 @@ def append(j: Journal, *operations: Any, stream: str = "s") -> list[int]:
 
 
 def intent_per_operation(run: Any, reconcile: Any = None, **options: Any) -> Intents:
-    return lambda c: [Intent(("k", c.data), run, reconcile, **options)]
+    return lambda c: [Intent(("k", c.data), run, reconcile=reconcile, **options)]
 
 
 def by_operation(**intents: list[Intent]) -> Intents:
@@ -46,7 +46,7 @@ def by_operation(**intents: list[Intent]) -> Intents:
 
 
 def effect(key: Key, run: Any = None, reconcile: Any = None, **options: Any) -> Intent:
-    return Intent(key, run or Stub("proof"), reconcile or unused(), **options)
+    return Intent(key, run or Stub("proof"), reconcile=reconcile or unused(), **options)
 
 
 def counts(settled: Settled) -> tuple[int, int, int, int, int]:
@@ -568,7 +568,9 @@ def test_decoded_operation_matches_original_request(open_journal: Callable[..., 
     committed = j.append("s", sent, op_id="1")
     accept(j, committed.effect_key("pay"), request=sent)
 
-    settled = j.recover(0, intents=lambda c: [Intent(c.effect_key("pay"), unused(), unused(), request=c.data)])
+    settled = j.recover(
+        0, intents=lambda c: [Intent(c.effect_key("pay"), unused(), reconcile=unused(), request=c.data)]
+    )
 
     assert (settled.stopped, settled.reused) == (None, 1)
 
@@ -675,7 +677,9 @@ def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: A
         return "late"
 
     settled = j.recover(
-        0, intents=by_operation(a=[Intent("first", run, reconcile)], b=[effect("second")]), on_uncertain=policy
+        0,
+        intents=by_operation(a=[Intent("first", run, reconcile=reconcile)], b=[effect("second")]),
+        on_uncertain=policy,
     )
 
     assert (settled, settled.stopped, settled.uncertain) == (2, None, 1)
@@ -928,7 +932,7 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
         check("intents")
         for n in range(3):
             key: Key = (c.data, n)
-            yield Intent(key, run(key), unused() if n % 2 else None)
+            yield Intent(key, run(key), reconcile=unused() if n % 2 else None)
             check("iterable")
 
     def policy(*_: Any) -> Any:
@@ -1036,7 +1040,9 @@ def test_concurrent_recoveries_run_each_effect_once(j: Journal) -> None:
     append(j, *range(15))
     runs = {n: Stub(n) for n in range(15)}
     calls = [
-        BackgroundCall(lambda: j.recover(0, intents=lambda c: [Intent(("k", c.data), runs[c.data], unused())]))
+        BackgroundCall(
+            lambda: j.recover(0, intents=lambda c: [Intent(("k", c.data), runs[c.data], reconcile=unused())])
+        )
         for _ in range(4)
     ]
     results = [call.result() for call in calls]
@@ -1063,7 +1069,7 @@ def test_outcome_shares_a_commit_only_within_its_event(j: Journal, reconcile: An
 
     settled = j.recover(
         0,
-        intents=lambda c: [Intent((c.data, n), Stub(n), reconcile) for n in range(per_operation)],
+        intents=lambda c: [Intent((c.data, n), Stub(n), reconcile=reconcile) for n in range(per_operation)],
     )
 
     assert settled.ran == 6 * per_operation

@@ -21,7 +21,7 @@ def stop(settled: Settled) -> Any:
 
 
 def test_nothing_ships_after_an_uncertain_charge(j: Journal) -> None:
-    plan = [Intent("charge", Stub(Boom()), Stub(None)), Intent("ship", unused())]
+    plan = [Intent("charge", Stub(Boom()), reconcile=Stub(None)), Intent("ship", unused())]
 
     stops = [stop(j.recover(intents=lambda _: plan)) for _ in range(3)]
 
@@ -39,7 +39,7 @@ def test_orphaned_effect_stops_recovery(
     if link == "effect_key":
         leave_open(j, key)
     else:
-        j.recover(intents=lambda _: [Intent(key, Stub(Boom()), unused() if link == "open" else None)])
+        j.recover(intents=lambda _: [Intent(key, Stub(Boom()), reconcile=unused() if link == "open" else None)])
 
     assert stop(j.recover(intents=lambda _: container(renamed))) == ("orphaned", key)
     assert j.record("payment") is None
@@ -62,7 +62,7 @@ def test_orphan_is_found_among_many_unfinished_effects(j: Journal, link: str, la
 
 
 def test_iterator_continues_after_its_unfinished_effect(j: Journal) -> None:
-    plan = [Intent("charge", Stub(Boom()), Stub("id")), Intent("ship", Stub("id"))]
+    plan = [Intent("charge", Stub(Boom()), reconcile=Stub("id")), Intent("ship", Stub("id"))]
 
     assert [j.recover(intents=lambda _: iter(plan)) for _ in range(2)] == [0, 1]
 
@@ -107,7 +107,9 @@ def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
     accept(j, "mail")
     before = j.stats().commits
 
-    settled = j.recover(intents=lambda _: [Intent(key, Stub("id"), unused()) for key in ("charge", "mail", "ship")])
+    settled = j.recover(
+        intents=lambda _: [Intent(key, Stub("id"), reconcile=unused()) for key in ("charge", "mail", "ship")]
+    )
 
     assert (settled.ran, j.stats().commits - before) == (2, 3)
 

@@ -39,7 +39,7 @@ class Mailer:
         return [Intent(event.effect_key("mail"), self.send, idempotent=self.idempotent)]
 
     def consume(self, j: Journal) -> None:
-        retry = Retry(attempts=1, initial=0.01, maximum=0.01)
+        retry = Retry(stuck_after=1, initial=0.01, maximum=0.01)
         BackgroundCall(lambda: j.consume("receipts", intents=self.intents, start="beginning", retry=retry))
 
 

@@ -180,9 +180,9 @@ def test_slow_event_lets_the_later_ones_be_saved_as_settled(payroll: Payroll, mo
     with payroll.consumer():
         payroll.wait_for("bob 1")
         with pytest.raises(TimeoutError):
-            payroll.j.wait_for_cursor("wages", payroll.positions["ann 1"], 0, only=True)
+            payroll.j.wait_for_cursor("wages", payroll.positions["ann 1"], timeout=0, only=True)
         with pytest.raises(TimeoutError):
-            payroll.j.wait_for_cursor("wages", payroll.positions["bob 1"], 0)
+            payroll.j.wait_for_cursor("wages", payroll.positions["bob 1"], timeout=0)
         slow.open()
         payroll.wait_for("ann 1")
 
@@ -265,7 +265,7 @@ def test_stop_saves_the_event_that_ends_last(payroll: Payroll) -> None:
         payroll.add("bob 3")
         wait_until(lambda: "bob 3" in payroll.calls)
 
-    payroll.j.wait_for_cursor("wages", payroll.positions["bob 3"], 0, only=True)
+    payroll.j.wait_for_cursor("wages", payroll.positions["bob 3"], timeout=0, only=True)
 
 
 def test_stop_neither_fails_nor_passes_the_events_that_it_interrupts(payroll: Payroll, races: Races) -> None:

@@ -39,7 +39,7 @@ def charge(shop: Shop, response: object, answer: object = None) -> Settled:
         shop.send("charge")
         return Stub(response)()
 
-    intent = Intent("k", run, Stub(answer), idempotent=WINDOW, permanent=CustomerLeftError, grace=GRACE)
+    intent = Intent("k", run, reconcile=Stub(answer), idempotent=WINDOW, permanent=CustomerLeftError, grace=GRACE)
     return shop.j.recover(0, intents=lambda _: [intent])
 
 

@@ -167,7 +167,7 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
     send, find = Stub(NotPerformed(), "sent"), Stub(NotPerformed())
     intents = [Intent("k", run=send, reconcile=find)]
     shop.lose()
-    j, retry = shop.j, Retry(attempts=2, initial=0.001, maximum=0.001)
+    j, retry = shop.j, Retry(stuck_after=2, initial=0.001, maximum=0.001)
     consumer = BackgroundCall(lambda: j.consume("mails", intents=lambda _: intents, start="beginning", retry=retry))
     wait_until(lambda: len(failed_rounds()) > 3)
     assert (send.count, find.count) == (0, 0)

@@ -107,7 +107,7 @@ def two_mails(provider: FileProvider, pause: Callable[[], object], event: Commit
         return proof
 
     keys = [f"{event.op_id}/1", f"{event.op_id}/2"]
-    return [Intent(("mail", key), partial(mail, key), partial(provider.look_up, key)) for key in keys]
+    return [Intent(("mail", key), partial(mail, key), reconcile=partial(provider.look_up, key)) for key in keys]
 
 
 def work(url: str, provider: FileProvider, *, pauses: bool) -> None:

@@ -19,7 +19,7 @@ ROUTES = ("saga", "command")
 KINDS = ("idempotent", "queryable", "blind")
 RUN_TIMEOUT_SECONDS = 3_600
 """This never expires. It lets the provider tell from `Attempt.not_after` when the journal started an attempt."""
-RETRY = Retry(attempts=10_000, initial=0.5, maximum=0.5)
+RETRY = Retry(stuck_after=10_000, initial=0.5, maximum=0.5)
 LATENCY_SECONDS = 0.01
 
 

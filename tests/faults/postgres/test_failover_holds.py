@@ -62,7 +62,7 @@ class Shop:
         return self._stack.enter_context(j)
 
     def start_billing(self) -> None:
-        retry = Retry(attempts=10_000, initial=0.2, maximum=0.2)
+        retry = Retry(stuck_after=10_000, initial=0.2, maximum=0.2)
         j = self.open()
         consumer = j.consumer("billing", intents=self._intents, start="beginning", concurrency=WORKERS, retry=retry)
         self._stack.enter_context(consumer)
@@ -100,7 +100,7 @@ class Shop:
         j.wait_for_cursor("billing", last.position, timeout=TIMEOUT_SECONDS)
 
     def _intents(self, event: Committed[str]) -> list[Intent]:
-        return [Intent(event.effect_key("charge"), partial(self._charge, event), self._look_up)]
+        return [Intent(event.effect_key("charge"), partial(self._charge, event), reconcile=self._look_up)]
 
     def _charge(self, event: Committed[str]) -> str:
         self.charges.append((event.stream, event.data, current_attempt().idempotency_key))

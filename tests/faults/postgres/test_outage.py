@@ -91,7 +91,7 @@ def test_outage_with_effects_in_progress_needs_no_operator(
         for worker in workers:
             worker.send("end the odd mails")
         for event in events:
-            j.wait_for_cursor(event.stream, event.position, TIMEOUT_SECONDS)
+            j.wait_for_cursor(event.stream, event.position, timeout=TIMEOUT_SECONDS)
         for worker in workers:
             worker.send("stop")
             worker.value()

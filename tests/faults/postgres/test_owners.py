@@ -142,7 +142,7 @@ def test_other_hosts_take_over_the_consumer_of_a_partitioned_host(
     def senders(*names: str) -> list[int]:
         """Wait for the consumer, and return the PID that has sent each mail of these events."""
         *_, last = j.read()
-        j.wait_for_cursor("mails", last.position, TIMEOUT_SECONDS)
+        j.wait_for_cursor("mails", last.position, timeout=TIMEOUT_SECONDS)
         return [j.result(("mail", f"{name}/{n}")) for name in names for n in (1, 2)]
 
     with journal.open(url) as j, contextlib.closing(Audit(url, provider)) as audit:

@@ -21,7 +21,9 @@ def open_quietly(path: Path, **options: Any) -> Journal:
 
 def collecting(prefix: str, snapshot_every: int) -> Reducer:
     """Return a reducer whose state is the list of operations, which shows any that is lost, repeated or misplaced."""
-    return Reducer(list, lambda state, operation: [*state, operation], list[Any], snapshot_every, prefix=prefix)
+    return Reducer(
+        list, lambda state, operation: [*state, operation], list[Any], snapshot_every=snapshot_every, prefix=prefix
+    )
 
 
 def key_tag(streams: list[str]) -> Tag[Any]:
@@ -90,7 +92,12 @@ def intent_of(j: Journal, planned: PlannedIntent, calls: list[str]) -> Intent:
     run = scripted(j, planned.key, planned.run, calls, "run")
     if planned.guarantee == "idempotent":
         return Intent(planned.key, run, request=planned.request)
-    return Intent(planned.key, run, scripted(j, planned.key, planned.reconcile, calls, "reconcile"), planned.request)
+    return Intent(
+        planned.key,
+        run,
+        reconcile=scripted(j, planned.key, planned.reconcile, calls, "reconcile"),
+        request=planned.request,
+    )
 
 
 Plan = dict[int, list[PlannedIntent]]

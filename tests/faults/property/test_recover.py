@@ -48,7 +48,7 @@ class Providers:
     def intent(self, number: int) -> Intent:
         number %= len(self.kinds)
         reconcile = None if self.kinds[number] in DEDUPLICATING else lambda: self.find(number)
-        return Intent(("k", number), lambda: self.run(number), reconcile)
+        return Intent(("k", number), lambda: self.run(number), reconcile=reconcile)
 
     def run(self, number: int) -> str:
         kind = self.kinds[number]

@@ -41,7 +41,7 @@ def reducer(version: int, every: int) -> Reducer:
         tally.seen.append(number)
         return tally
 
-    return Reducer(Tally, apply, Tally, every, version)
+    return Reducer(Tally, apply, Tally, snapshot_every=every, version=version)
 
 
 def fold(numbers: list[int], version: int) -> Tally:

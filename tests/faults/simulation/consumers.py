@@ -33,7 +33,7 @@ SLOW_STEPS_MAX: Final = 200
 LATE_STREAMS: Final = (*STREAMS, "refunds", "parcels")
 LATE_EVENTS_MAX: Final = 12
 """Bounds the events that arrive during slow effects, since each of them can have a slow effect too."""
-RETRIES: Final = (Retry(initial=0.1, maximum=0.5), Retry(attempts=2, initial=0.5, maximum=3))
+RETRIES: Final = (Retry(initial=0.1, maximum=0.5), Retry(stuck_after=2, initial=0.5, maximum=3))
 READ_ON: Final = "events started by reading on"
 """Such an event was appended after the start of an effect that the same consumer is still running."""
 RESUMED: Final = "blocked events resumed by {}"

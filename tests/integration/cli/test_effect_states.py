@@ -29,7 +29,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 def charge(shop: Shop, *responses: object, lookup: Stub | None = None, idempotent: int = False) -> None:
     for response in responses:
-        intent = Intent("k", Stub(response), lookup, idempotent=idempotent, permanent=DeclinedError, grace=10)
+        intent = Intent("k", Stub(response), reconcile=lookup, idempotent=idempotent, permanent=DeclinedError, grace=10)
         shop.j.recover("payments", intents=Stub([intent]))
 
 

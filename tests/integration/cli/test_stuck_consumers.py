@@ -230,7 +230,7 @@ def test_effect_that_may_have_happened_is_skipped_with_force(
 
     with ThreadPoolExecutor() as pool, journal.open(receipts.location) as j:
         j.append("orders", "gone", op_id="order")
-        retry = journal.Retry(attempts=1, initial=600, maximum=600)
+        retry = journal.Retry(stuck_after=1, initial=600, maximum=600)
         pool.submit(j.consume, "mail", intents=intents, start="beginning", retry=retry)
         wait_until(lambda: j.cursors() and status_of(j).is_stuck)
         if reason == "uncertain":
@@ -301,7 +301,7 @@ def test_hung_direct_effect_is_resolved_after_its_process_is_stopped(receipts: R
 
 
 def test_event_whose_intents_has_raised_for_a_week_is_skipped(tmp_path: Path, terminal: Terminal) -> None:
-    retry = journal.Retry(attempts=10**6, initial=365 * DAY, maximum=365 * DAY)
+    retry = journal.Retry(stuck_after=10**6, initial=365 * DAY, maximum=365 * DAY)
     with journal.open(tmp_path, clock=ManualClock(time.time_ns() - 8 * DAY * 10**9)) as j:
         tenants = Tenants(j)
         tenants.deleted.add("ann")

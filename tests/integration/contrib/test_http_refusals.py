@@ -60,7 +60,9 @@ def charge(server: Server) -> Charge:
 def checkout(j: Journal, charge: Charge, lookup: Callable[[], object] | None = None, *, passes: int = 1) -> str:
     """Recover an order, even past an uncertain charge. Return why the last pass stopped, or the charge's outcome."""
     j.append("orders", 1, op_id="a")
-    intent = Intent("charge", charge, lookup, idempotent=DAY, permanent=http.Rejected, on_uncertain="continue")
+    intent = Intent(
+        "charge", charge, reconcile=lookup, idempotent=DAY, permanent=http.Rejected, on_uncertain="continue"
+    )
     stopped = None
     for _ in range(passes):
         stopped = j.recover(intents=lambda _: [intent]).stopped

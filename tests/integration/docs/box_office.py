@@ -88,7 +88,7 @@ class BoxOffice(Workers):
                         waiting.add(threads.submit(self._visit, next(extra_customers)))
             finally:
                 self._is_closing = True
-        self._journal.wait_for_cursor("payments", self._journal.head(), TIMEOUT_SECONDS)
+        self._journal.wait_for_cursor("payments", self._journal.head(), timeout=TIMEOUT_SECONDS)
 
     def _visit(self, number: int) -> None:
         """Book as one customer, and start again if the seat is taken or a kill has made the customer late."""

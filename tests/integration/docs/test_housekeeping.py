@@ -27,7 +27,7 @@ def test_cleanup_deletes_only_old_payouts(tmp_path: Path, new_journal_location: 
         clock.advance(timedelta(days=1))
         assert j.fire_timers() == 1
         with cleanup:
-            j.wait_for_cursor("cleanup", j.head(), TIMEOUT_SECONDS)
+            j.wait_for_cursor("cleanup", j.head(), timeout=TIMEOUT_SECONDS)
 
         assert j.floor("payout/old") >= old.position
         assert j.floor("payout/new") == j.floor("seller/ann") == 0

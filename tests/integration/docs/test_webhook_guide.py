@@ -149,7 +149,7 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
 
     with python("sender.py") as sender:
         wait_until(lambda: endpoints.accepted)
-        wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().attempts)
+        wait_until(lambda: len(endpoints.keys["bob"]) > journal.Retry().stuck_after)
         publish("bob", "order-3")
         wait_until(lambda: "503 Service" in read_status(), is_expensive=True)
         stop(sender)

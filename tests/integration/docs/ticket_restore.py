@@ -161,8 +161,8 @@ class Operator:
 
     def wait_for_consumers(self) -> None:
         with journal.open(self._location, readonly=True) as j:
-            j.wait_for_cursor("payments", j.head(), TIMEOUT_SECONDS)
-            j.wait_for_cursor("sales", j.head(), TIMEOUT_SECONDS)
+            j.wait_for_cursor("payments", j.head(), timeout=TIMEOUT_SECONDS)
+            j.wait_for_cursor("sales", j.head(), timeout=TIMEOUT_SECONDS)
 
     def list_lost(self) -> list[Any]:
         (status,) = cli.run_json(*self._full_status)

@@ -20,7 +20,7 @@ from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "checked"}
 DAY = 86_400
-PATIENT = Retry(attempts=1_000_000, initial=30 * DAY, maximum=30 * DAY)  # Only a test ends this delay.
+PATIENT = Retry(stuck_after=1_000_000, initial=30 * DAY, maximum=30 * DAY)  # Only a test ends this delay.
 
 
 class RefusedError(Exception):

@@ -18,8 +18,8 @@ from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 MINUTE = 60 * 10**9
 WEEK = 7 * 24 * 60 * MINUTE
-ONCE = Retry(attempts=1, initial=3_600, maximum=3_600)
-FAST = Retry(attempts=1, initial=0.1, maximum=0.1)
+ONCE = Retry(stuck_after=1, initial=3_600, maximum=3_600)
+FAST = Retry(stuck_after=1, initial=0.1, maximum=0.1)
 
 
 @pytest.fixture
@@ -100,7 +100,7 @@ def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal,
     def apply(events: list[journal.Committed]) -> None:
         positions.extend([event.position for event in events if 1 / event.data])
 
-    retry = Retry(attempts=2, initial=0.001)
+    retry = Retry(stuck_after=2, initial=0.001)
     BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: positions[-1], retry=retry))
     wait_until(lambda: Admin(j).status().needs_operator)
 
@@ -201,7 +201,7 @@ def test_erasure_clears_an_error_that_quotes_another_stream(j: Journal, log: Rec
 
 
 def test_standby_does_not_take_the_cursor_again_at_an_effect_that_it_lacks(postgres_url: str, races: Races) -> None:
-    send, hourly = Stub(NotPerformed("down")), Retry(attempts=1, initial=3600, maximum=3600)
+    send, hourly = Stub(NotPerformed("down")), Retry(stuck_after=1, initial=3600, maximum=3600)
     with journal.open(postgres_url) as old, journal.open(postgres_url) as new, journal.open(postgres_url) as newer:
         new.append("s", 1, op_id="1")
         consume(new, mail(send), retry=hourly)

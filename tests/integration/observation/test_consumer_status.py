@@ -112,7 +112,7 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
 @pytest.mark.parametrize("intents, error", [(bouncing_mail, "NotPerformed"), (lambda _: 1 / 0, "ZeroDivision")])
 def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, intents: Any, error: str) -> None:
     j.append("orders", {}, op_id="7")
-    call = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=Retry(attempts=1)))
+    call = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=Retry(stuck_after=1)))
     wait_until(lambda: Admin(j).status().needs_operator)
     assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
     j.close()

@@ -34,7 +34,7 @@ SECRET = f"hush-{MARKER}"
 AWKWARD = f"it's \"é\\ \n/{MARKER}"
 URL = f"https://{SECRET}:{SECRET}@api.example/hooks/it's/{SECRET}?code={SECRET}#{SECRET}"
 PAGES = ("", "effects?all=1", 'effect?key="notify"')
-ONCE = Retry(attempts=1, initial=3_600)
+ONCE = Retry(stuck_after=1, initial=3_600)
 
 
 class Site:
@@ -51,7 +51,7 @@ class Site:
         """Run a failing effect under `recover` and then in a consumer, which repeats it unless it has a lookup."""
 
         def intents(_: Committed) -> list[Intent]:
-            return [Intent("notify", function, lookup, idempotent=False if lookup else "forever")]
+            return [Intent("notify", function, reconcile=lookup, idempotent=False if lookup else "forever")]
 
         with journal.open(self.path, **self.options) as j:
             j.append("orders", 1, op_id="a")

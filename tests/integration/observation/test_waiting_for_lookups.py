@@ -24,7 +24,7 @@ from tests.support.threads import wait_until
 
 HOUR = 3_600
 BY: dict[str, Any] = {"actor": "ann", "reason": "test"}
-PATIENT = Retry(attempts=1_000_000, initial=0.01, maximum=0.05)
+PATIENT = Retry(stuck_after=1_000_000, initial=0.01, maximum=0.05)
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_effect_is_listed_an_hour_after_its_attempt(
 
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_stuck_consumer_names_the_error_and_its_effect_keeps_waiting(j: Journal, concurrency: int) -> None:
-    retry = Retry(attempts=3, initial=0.01, maximum=0.05)
+    retry = Retry(stuck_after=3, initial=0.01, maximum=0.05)
     with j.consumer("shop", intents=charges(), start="beginning", retry=retry, concurrency=concurrency):
         wait_until(lambda: Admin(j).status().needs_operator)
 

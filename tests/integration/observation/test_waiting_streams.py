@@ -16,7 +16,7 @@ from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants
 from tests.support.threads import BlockingStub, wait_until
 
 HOUR = 3_600
-ONCE = Retry(attempts=1, initial=DAY, maximum=DAY)
+ONCE = Retry(stuck_after=1, initial=DAY, maximum=DAY)
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_first_stuck_event_is_listed_past_the_cap(
     else:
         tenants.fail("zoe")
     tenants.append(*(f"{name}-1" for name in (*others, "zoe")))
-    with tenants.running(concurrency=32, retry=Retry(attempts=2 if cause == "exhausted" else 1_000, initial=0.001)):
+    with tenants.running(concurrency=32, retry=Retry(stuck_after=2 if cause == "exhausted" else 1_000, initial=0.001)):
         wait_until(lambda: tenants.status().is_stuck)
         status = tenants.wait_for(blocked=26)
 
@@ -95,7 +95,7 @@ def test_first_stuck_event_is_listed_past_the_cap(
 
 def test_next_stuck_event_is_listed_past_the_cap_once_the_first_is_skipped(tenants: Tenants) -> None:
     tenants.block(22)
-    with tenants.running(concurrency=32, retry=Retry(attempts=2, initial=DAY, maximum=DAY)):
+    with tenants.running(concurrency=32, retry=Retry(stuck_after=2, initial=DAY, maximum=DAY)):
         tenants.wait_for(blocked=22)
         for op_id in ("t0-1", "t21-1"):
             tenants.admin.retry_consumer("hooks", skipped=tenants.at[op_id], **BY)
@@ -332,7 +332,7 @@ def test_grace_period_needs_no_attention_because_another_stream_is_stuck(tenants
         return [Intent("charge", raising(TimeoutError()), reconcile=raising(NotPerformed("none")), grace=HOUR)]
 
     tenants.append("ann-1", "bob-1")
-    with tenants.running(intents=intents, retry=Retry(attempts=2, initial=DAY, maximum=DAY)):
+    with tenants.running(intents=intents, retry=Retry(stuck_after=2, initial=DAY, maximum=DAY)):
         tenants.wait_for(blocked=2)
         tenants.admin.retry_consumer("hooks", skipped=tenants.at["ann-1"], **BY)
         wait_until(lambda: tenants.status().is_stuck)

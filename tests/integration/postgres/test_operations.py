@@ -160,7 +160,11 @@ def test_service_moves_with_a_timer_and_an_interrupted_effect(
 
     def intents(event: journal.Committed) -> list[journal.Intent]:
         mail = event.data
-        return [journal.Intent(event.effect_key("mail"), partial(send_and_time_out, mail), partial(mailer.find, mail))]
+        return [
+            journal.Intent(
+                event.effect_key("mail"), partial(send_and_time_out, mail), reconcile=partial(mailer.find, mail)
+            )
+        ]
 
     with journal.open(tmp_path, clock=clock) as j:
         j.execute(place_order, "order-1", key="1")

@@ -21,4 +21,8 @@ EDITS: dict[str, list[Edit]] = {
         Edit("blocked.py", 'pause("consumer", ', "pause("),
         Edit("blocked.py", 'resume("consumer", ', "resume("),
     ],
+    "v1.0.0rc6-all": [
+        Edit("consumers.py", "Retry(attempts=", "Retry(stuck_after="),
+        Edit("skips.py", "Retry(attempts=", "Retry(stuck_after="),
+    ],
 }

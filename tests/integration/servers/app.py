@@ -46,7 +46,7 @@ def intents(committed: Committed) -> list[Intent]:
         return response.raise_for_status().json()["id"]
 
     [charge] = payments.intents(committed)
-    return [Intent(charge.key, run, charge.reconcile)]
+    return [Intent(charge.key, run, reconcile=charge.reconcile)]
 
 
 async def pay(name: str, cents: int, within: float | None = None) -> dict[str, Any]:

@@ -54,7 +54,7 @@ def intents(committed: Committed) -> list[Intent]:
     def reconcile() -> Any:
         return next(iter(call_provider(f"/deliveries/{payment.name}")["ids"]), None)
 
-    return [Intent(key_of(payment.name), run, reconcile)]
+    return [Intent(key_of(payment.name), run, reconcile=reconcile)]
 
 
 def record_recovery(settled: Settled) -> None:

@@ -603,7 +603,9 @@ def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> N
         return provider.deliver("a")
 
     def scenario(path: str) -> None:
-        intent = journal.Intent("a", charge, lambda: provider.find("a"), idempotent=3_600, permanent=BadAddress)
+        intent = journal.Intent(
+            "a", charge, reconcile=lambda: provider.find("a"), idempotent=3_600, permanent=BadAddress
+        )
         with journal.open(path, grace=0) as j:
             j.append("orders", 1, op_id="1")
             j.recover("payments", intents=lambda _: [intent])

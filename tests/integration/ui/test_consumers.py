@@ -292,7 +292,7 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
 
 def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: Path) -> None:
     noon = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 10**9
-    retry = journal.Retry(attempts=1, initial=600, maximum=600, jitter=False)
+    retry = journal.Retry(stuck_after=1, initial=600, maximum=600, jitter=False)
     mail = journal.Intent("mail", Stub(journal.NotPerformed("down")), idempotent=False)
     with journal.open(tmp_path, clock=lambda: noon) as j, mounted(j) as client:
         j.append("orders", 1, op_id="1")

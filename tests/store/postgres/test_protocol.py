@@ -274,7 +274,10 @@ def test_unrecorded_outcome_is_written_after_a_reconnect(
 def test_recover_raises_during_an_outage_and_then_continues(open_journal: Open, network: Network) -> None:
     j = open_journal(wait_timeout=0)
     j.append("s", 1, op_id="1")
-    intents = [Intent("a", lambda: network.faults.extend(["reply"] * 9), unused()), Intent("b", lambda: 1, unused())]
+    intents = [
+        Intent("a", lambda: network.faults.extend(["reply"] * 9), reconcile=unused()),
+        Intent("b", lambda: 1, reconcile=unused()),
+    ]
 
     with pytest.raises(JournalUnavailableError):
         j.recover(intents=lambda _: intents)

@@ -19,7 +19,7 @@ STREAM = "webhooks"
 POLL_SECONDS = 0.01
 GRACE_SECONDS = 0.02
 BACKLOG_MAX = 30  # The effects would otherwise fall ever further behind the appends.
-RETRY = Retry(attempts=1000, initial=POLL_SECONDS, maximum=POLL_SECONDS)
+RETRY = Retry(stuck_after=1000, initial=POLL_SECONDS, maximum=POLL_SECONDS)
 
 # A mirror switches files only if rows are overwritten or deleted, as these snapshots are.
 LATEST_WEBHOOKS = Reducer(list, lambda latest, webhook: [*latest[-5:], webhook], list[Any], snapshot_every=1)

@@ -86,7 +86,10 @@ class Shop:
                     self._fail_until_posted(event)
                 # Compete with the ledger for the same effect.
                 send = partial(self._site.send, ledger.PAYOUT, ledger.key_of(event, ledger.PAYOUT), CURSOR)
-                return [Intent(event.effect_key(ledger.PAYOUT), send, self._site.look_up), self._intent(name, "thank")]
+                return [
+                    Intent(event.effect_key(ledger.PAYOUT), send, reconcile=self._site.look_up),
+                    self._intent(name, "thank"),
+                ]
         return []
 
     def _fail_until_posted(self, event: Committed) -> None:

@@ -25,7 +25,7 @@ RUN_TIMEOUT: Final = 3
 GRACE: Final = 1
 RETRY_AFTER: Final = 1
 
-RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
+RETRY: Final = Retry(stuck_after=30, initial=0.1, maximum=0.5)
 OUTAGE_ERRORS: Final = (JournalUnavailableError, JournalBusyError)
 
 

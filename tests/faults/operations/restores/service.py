@@ -92,7 +92,7 @@ class Service:
 
     def wait_for_consumer(self) -> None:
         events = list(self.j.read("consume"))
-        self.j.wait_for_cursor("orders", events[-1].position if events else 0, TIMEOUT_SECONDS)
+        self.j.wait_for_cursor("orders", events[-1].position if events else 0, timeout=TIMEOUT_SECONDS)
         for event in events:  # A consumer does not return to an effect that was uncertain when it passed.
             record = self.j.record(event.op_id)
             if record and record.phase in {"failed", "intent"}:

@@ -86,7 +86,7 @@ class Sagas:
         reconcile = partial(self._look_up, provider) if provider.lookup else None
         had_ended = step.can_be_unwanted and self._sim.has_ended(event)
         run = partial(self._run, event, provider, built_at=self._sim.seconds, had_ended=had_ended)
-        return Intent(provider.key, run, reconcile, **options)
+        return Intent(provider.key, run, reconcile=reconcile, **options)
 
     def _condition(self, event: Committed[str], provider: StepProvider) -> Callable[[], Any]:
         """Return the `give_up_if` that suits the API of the current call."""

@@ -87,7 +87,9 @@ class Service(Shop):
     def _intents(self, event: Committed) -> Iterator[Intent]:
         if isinstance(event.data, Ordered | Renewed):
             charge = f"{event.stream}/{event.op_id}"
-            yield Intent(event.effect_key("charge"), partial(self.send, charge), partial(self._look_up, charge))
+            yield Intent(
+                event.effect_key("charge"), partial(self.send, charge), reconcile=partial(self._look_up, charge)
+            )
 
     def _look_up(self, charge: str) -> str:
         if charge not in self.sent:
