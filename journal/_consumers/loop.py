@@ -39,8 +39,7 @@ from journal._timers.permission import record_hooks
 from recovery import Stop
 from recovery.retry import Retry
 
-RETRY_DEFAULT: Final = Retry(maximum=60)
-"""A consumer continues at most a minute after the cause of its failure was fixed."""
+RETRY_DEFAULT: Final = Retry()
 
 _STANDBY_SECONDS: Final = 0.25
 """How soon a consumer notices that the cursor's owner has ended."""

@@ -12,6 +12,19 @@ def test_delay_grows_to_its_maximum() -> None:
     assert Retry(initial=0).delay(10**6) == 0
 
 
+@pytest.mark.parametrize(
+    "retry,seconds",
+    [
+        (Retry(), 60),
+        (Retry(stuck_after=100), 60),
+        (Retry(initial=timedelta(hours=2)), 7200),
+        (Retry(initial=120, maximum=90), 90),
+    ],
+)
+def test_longest_delay_defaults_to_a_minute_or_the_initial_delay(retry: Retry, seconds: int) -> None:
+    assert retry.delay(100) == seconds
+
+
 def test_jitter_shortens_a_delay_by_at_most_half() -> None:
     assert [Retry().delay(4, random) for random in (0, 0.5, 1)] == [8, 6, 4]
 

@@ -356,7 +356,7 @@ def test_live_stream_behind_many_dead_ones_is_served(payroll: Payroll) -> None:
     payroll.freeze(*[f"firm{number}" for number in range(200)])
     payroll.add("ann 1")
 
-    with payroll.consumer(retry=Retry(initial=0.05, factor=HOUR)):
+    with payroll.consumer(retry=Retry(initial=0.05, factor=HOUR, maximum=HOUR)):
         wait_until(lambda: payroll.paid)
         assert payroll.calls.index("ann 1") < 20
 
