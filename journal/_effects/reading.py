@@ -47,7 +47,7 @@ _TABLES_BY_PHASE: Final = {
 }
 
 
-def record(reader: _storage.Reader, key: Key) -> EffectRecord | None:
+def get_effect(reader: _storage.Reader, key: Key) -> EffectRecord | None:
     """Return an effect's record, or `None` if the key is new."""
     return record_of(read_state(reader, encode_key(key)))
 

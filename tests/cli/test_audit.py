@@ -136,7 +136,7 @@ def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
 def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
 
     def send() -> str:
-        record = j.record("mail-7")
+        record = j.get_effect("mail-7")
         assert record is not None
         j.resolve("mail-7", journal.Uncertain(), expected_position=record.position, reason="by hand")
         return "msg-1"

@@ -76,7 +76,7 @@ def test_effect_that_ran_during_the_snapshot_is_looked_up(path: Path, tmp_path: 
 
         with journal.open(snapshot, grace=0) as j:
             j.effect("running", run=lambda: "sent again", reconcile=lambda: "found")
-            record = j.record("running")
+            record = j.get_effect("running")
     assert record is not None
     assert record.proof == "found"
 

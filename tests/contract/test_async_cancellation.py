@@ -652,7 +652,7 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 lambda: j.effect("k", run=unused(), reconcile=unused()),
                 lambda: j.run_effect("k", unused()),
                 lambda: j.step("k", unused()),
-                lambda: j.record("k"),
+                lambda: j.get_effect("k"),
                 lambda: j.history("k"),
                 j.unfinished,
                 j.effects,
@@ -789,4 +789,4 @@ def test_effect_that_is_cancelled_just_before_its_intent_records_nothing(
     run_async(main())
 
     with journal.open(path) as j:
-        assert (j.record("k"), never.count) == (None, 0)
+        assert (j.get_effect("k"), never.count) == (None, 0)

@@ -94,7 +94,7 @@ def test_methods_raise_after_close(path: Path) -> None:
             lambda: a.effect("k", run=unused(), reconcile=unused()),
             lambda: a.run_effect("k", unused()),
             lambda: a.step("k", unused()),
-            lambda: a.record("k"),
+            lambda: a.get_effect("k"),
             lambda: a.recover(intents=unused()),
             lambda: a.wait(0),
             a.stats,

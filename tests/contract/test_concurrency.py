@@ -259,7 +259,7 @@ def test_other_keys_can_be_called_inside_a_run(j: Journal) -> None:
     seen: list[Any] = []
 
     def run() -> Any:
-        seen.append(j.record("k"))
+        seen.append(j.get_effect("k"))
         return accept(j, "inner", "inner").proof
 
     assert j.effect("k", run=run, reconcile=unused()) == Accepted("inner", "run")

@@ -160,7 +160,7 @@ def test_open_succeeds_after_data_file_is_restored(open_journal: Open, path: Pat
         journal.open(path)
     file.write_bytes(original)
 
-    assert open_journal().record("k") is not None
+    assert open_journal().get_effect("k") is not None
 
 
 # Files changed while open
@@ -250,7 +250,7 @@ def test_corrupt_effect_raises_and_does_not_run(corrupt_journal: Journal) -> Non
 
     for call in (
         lambda: corrupt_journal.effect("bad", run=called, reconcile=called),
-        lambda: corrupt_journal.record("bad"),
+        lambda: corrupt_journal.get_effect("bad"),
     ):
         with pytest.raises(CorruptRecordError) as caught:
             call()

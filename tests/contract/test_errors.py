@@ -178,7 +178,7 @@ def test_effect_errors_carry_the_record(j: Journal, name: str) -> None:
 
     assert error.record is not None
     assert error.record.key == ("mail", 7)
-    assert error.record == j.record(("mail", 7))
+    assert error.record == j.get_effect(("mail", 7))
 
 
 @pytest.mark.parametrize("name", RAISE)

@@ -91,7 +91,7 @@ def test_full_journal_rejects_new_effects_before_they_run(small: Journal) -> Non
         small.effect("k", run=run, reconcile=unused())
 
     assert run.count == 0
-    assert small.record("k") is None
+    assert small.get_effect("k") is None
 
 
 def test_outcome_is_recorded_if_journal_fills_during_run(small: Journal) -> None:

@@ -78,7 +78,7 @@ def test_full_disk_rejects_writes_and_allows_reads(j: Journal, disk: Disk, free_
             j.append("s", 1, op_id="1")
 
     assert run.count == 0
-    assert j.record("new") is None
+    assert j.get_effect("new") is None
     filler = list(j.read("filler"))
     assert [c.op_id for c in filler] == appended
     assert j.effect("before", run=unused(), reconcile=unused()) == Accepted("m-0", "run")

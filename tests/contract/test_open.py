@@ -35,7 +35,7 @@ def test_fresh_journal_is_empty(j: Journal) -> None:
     assert list(j.read()) == []
     assert list(j.effects()) == []
     assert j.unfinished() == []
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
     assert j.history("k") == []
     assert j.cursor("c") == 0
 
@@ -154,7 +154,7 @@ METHODS: dict[str, Callable[[Journal], Any]] = {
     "effect": lambda j: j.effect("k", run=unused(), reconcile=unused()),
     "run_effect": lambda j: j.run_effect("k", unused()),
     "step": lambda j: j.step("k", unused()),
-    "record": lambda j: j.record("k"),
+    "get_effect": lambda j: j.get_effect("k"),
     "unfinished": lambda j: j.unfinished(),
     "effects": lambda j: list(j.effects()),
     "history": lambda j: j.history("k"),
@@ -348,7 +348,7 @@ def test_coroutine_function_is_rejected_before_anything_is_written(
 
     assert run.count == 0
     assert j.head() == 1
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
 
 
 @pytest.mark.parametrize("given", ["run", "reconcile", "run_effect", "step", "recover", "recover several"])
@@ -401,7 +401,7 @@ def test_journal_cannot_be_pickled_or_copied(path: Path, duplicate: Callable[[An
 def test_results_are_immutable(j: Journal) -> None:
     c = j.append("s", 1, op_id="1")
     outcome = accept(j, "k")
-    values = [c, outcome, j.record("k"), j.history("k")[0], j.stats()]
+    values = [c, outcome, j.get_effect("k"), j.history("k")[0], j.stats()]
 
     for value in values:
         name = type(value).__struct_fields__[0] if hasattr(type(value), "__struct_fields__") else "position"

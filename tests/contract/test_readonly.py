@@ -53,7 +53,7 @@ WRITES: dict[str, Callable[[Journal, Any], Any]] = {
 
 
 def _position(j: Journal, key: str) -> int:
-    record = j.record(key)
+    record = j.get_effect(key)
     assert record is not None
     return record.position
 

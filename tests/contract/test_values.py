@@ -249,7 +249,7 @@ def test_typed_result_reads_as_plain_json_without_returns(j: Journal) -> None:
     j.run_effect("k", lambda: Receipt("m-1", [1]), returns=Receipt)
 
     assert j.run_effect("k", unused()) == {"id": "m-1", "lines": [1]}
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.proof == {"id": "m-1", "lines": [1]}
 
@@ -271,7 +271,7 @@ def test_each_call_returns_its_own_copy(j: Journal, route: str) -> None:
 
 def test_modifying_a_record_does_not_change_the_stored_proof(j: Journal) -> None:
     accept(j, "k", {"list": [1]})
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     record.proof["list"].append(2)
     j.history("k")[-1].proof["list"].append(2)

@@ -39,7 +39,7 @@ async def list_effects(j: AsyncJournal) -> list[Any]:
 
 
 @pytest.mark.postgres
-@pytest.mark.parametrize("read", [lambda j: j.record("mail"), lambda j: j.history("mail"), list_effects])
+@pytest.mark.parametrize("read", [lambda j: j.get_effect("mail"), lambda j: j.history("mail"), list_effects])
 def test_gathered_reads_share_a_few_threads(
     read: Callable[[AsyncJournal], Awaitable[Any]], postgres_url: str, threads: set[threading.Thread]
 ) -> None:
@@ -66,7 +66,7 @@ def test_reads_that_wait_for_a_thread_give_up_together_in_an_outage(
     async def main() -> list[Any]:
         async with journal.open_async(postgres_url, wait_timeout=0) as j:
             monkeypatch.setattr(j._store, "fetch", fail)
-            reads = asyncio.gather(*[j.record("mail") for _ in range(100)], return_exceptions=True)
+            reads = asyncio.gather(*[j.get_effect("mail") for _ in range(100)], return_exceptions=True)
             await asyncio.sleep(0)
             are_queued.set()
             return await reads

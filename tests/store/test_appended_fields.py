@@ -87,7 +87,7 @@ def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
         assert Admin(j).erase_stream("erased", actor="ann", reason="request")
         j.compact("compacted", j.head())
         j.forget_events(older_than=timedelta(microseconds=1), prefix="forgotten")
-        assert j.record(("forgotten", 1, "1", "charge")) is None
+        assert j.get_effect(("forgotten", 1, "1", "charge")) is None
         assert list(j.verify()) == []
     if is_postgres_url(location):
         assert sql(location, "SELECT DISTINCT phase FROM effects") == [("accepted",)]

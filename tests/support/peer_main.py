@@ -246,7 +246,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "effect": lambda: j.effect("k", run=lambda: 1, reconcile=lambda: None),
         "run_effect": lambda: j.run_effect("k", lambda: 1),
         "step": lambda: j.step("k", lambda: 1),
-        "record": lambda: j.record("k"),
+        "record": lambda: j.get_effect("k"),
         "unfinished": j.unfinished,
         "effects": lambda: list(j.effects()),
         "history": lambda: j.history("k"),

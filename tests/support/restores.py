@@ -87,7 +87,7 @@ class Shop:
         self._journal = journal.open(self.location, **self._options)
 
     def doubt(self, key: str = "k") -> tuple[str | None, Any]:
-        record = self.j.record(key)
+        record = self.j.get_effect(key)
         assert record is not None
         assert record.phase == "uncertain"
         return record.reason, record.proof
@@ -112,7 +112,7 @@ def refuse(*_: object) -> None:
 
 
 def deny(shop: Shop) -> None:
-    record = shop.j.record("k")
+    record = shop.j.get_effect("k")
     assert record is not None
     shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
 

@@ -85,8 +85,8 @@ class Agency:
         stop = self.recover(cursor, **options).stopped
         return None if stop is None else stop.reason
 
-    def record(self, action: str) -> EffectRecord:
-        record = self.j.record(key(action))
+    def get_effect(self, action: str) -> EffectRecord:
+        record = self.j.get_effect(key(action))
         assert record is not None
         return record
 

@@ -59,7 +59,7 @@ def test_duplicate_is_cleared_only_after_it_is_acknowledged(j: Journal, admin: A
 
     admin.acknowledge(key, **BY)
     j.clear_effect(key, reason="charge again")
-    assert j.record(key) is None
+    assert j.get_effect(key) is None
 
 
 def test_event_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:

@@ -145,7 +145,7 @@ async def leave_open(a: AsyncJournal, name: str) -> None:
 def test_cancelled_effect_is_recorded_consistently_with_provider(scenario: Scenario, deliveries: DeliveryLog) -> None:
 
     async def check(a: AsyncJournal, name: str) -> None:
-        record = await a.record(name)
+        record = await a.get_effect(name)
         is_accepted = record is not None and record.phase == "accepted"
         assert is_accepted == (name in deliveries.returned)
         assert is_accepted or scenario.outcome == "cancelled"
@@ -165,7 +165,7 @@ def test_cancelled_reconcile_never_duplicates_delivery(scenario: Scenario, deliv
         deliveries.delivered.extend([name] * was_delivered)
 
     async def check(a: AsyncJournal, name: str) -> None:
-        record = await a.record(name)
+        record = await a.get_effect(name)
         assert record is not None
         if record.phase == "accepted":
             assert name in (deliveries.lookups if was_delivered else deliveries.returned)
@@ -185,12 +185,12 @@ def test_cancelled_reconcile_never_duplicates_delivery(scenario: Scenario, deliv
 def test_cancelled_run_effect_completes_on_retry(scenario: Scenario, deliveries: DeliveryLog) -> None:
 
     async def check(a: AsyncJournal, name: str) -> None:
-        record = await a.record(name)
+        record = await a.get_effect(name)
         is_accepted = record is not None and record.phase == "accepted"
         assert is_accepted == (name in deliveries.returned)
         assert is_accepted or scenario.outcome == "cancelled"
         assert await a.run_effect(name, deliveries.run(name)) == f"proof of {name}"
-        record = await a.record(name)
+        record = await a.get_effect(name)
         assert record is not None
         assert deliveries.delivered.count(name) <= record.attempts
         assert deliveries.returned.count(name) == 1
@@ -223,7 +223,7 @@ def test_cancelled_append_is_atomic(scenario: Scenario) -> None:
 def test_cancelled_resolve_and_clear_are_atomic(scenario: Scenario) -> None:
 
     async def decide(a: AsyncJournal, name: str) -> None:
-        record = await a.record(name)
+        record = await a.get_effect(name)
         assert record is not None
         await a.resolve(name, Uncertain(), expected_position=record.position, reason="asked")
         await a.clear_effect(name, reason="retried")

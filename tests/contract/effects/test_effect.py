@@ -38,7 +38,7 @@ def test_new_effect_runs_once_and_is_accepted(j: Journal) -> None:
 def test_intent_is_recorded_before_run(j: Journal) -> None:
     seen: list[Any] = []
 
-    j.effect("k", run=lambda: seen.extend([j.record("k"), j.history("k")]), reconcile=unused())
+    j.effect("k", run=lambda: seen.extend([j.get_effect("k"), j.history("k")]), reconcile=unused())
 
     record, events = seen
     assert (record.key, record.phase, record.attempts, record.guarantee) == ("k", "intent", 1, "at_most_once")
@@ -68,7 +68,7 @@ def test_accepted_record_has_times_proof_and_owner(j: Journal, clock: Clock) -> 
 
     j.effect("k", run=run, reconcile=unused())
 
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.key, record.guarantee, record.phase, record.attempts) == ("k", "at_most_once", "accepted", 1)
     assert (record.first_at, record.last_at) == (START, START + 5)
@@ -155,7 +155,7 @@ def test_not_performed_is_recorded_as_failed(j: Journal) -> None:
         j.effect("k", run=Stub(NotPerformed("connection refused")), reconcile=unused())
 
     assert caught.value.key == "k"
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.attempts) == ("failed", 1)
     assert "connection refused" in f"{record.reason} {record.error}"
@@ -173,7 +173,7 @@ def test_failed_effect_runs_again(j: Journal, clock: Clock) -> None:
     assert (run.count, reconcile.count) == (1, 0)
     assert phases(j, "k") == ["intent", "failed", "intent", "accepted"]
     assert [event.attempt for event in j.history("k")] == [1, 1, 2, 2]
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.attempts, record.first_at, record.last_at) == (2, START, START + 7)
 
@@ -181,7 +181,7 @@ def test_failed_effect_runs_again(j: Journal, clock: Clock) -> None:
 def test_each_failure_increments_attempts(j: Journal) -> None:
     for attempt in range(1, 4):
         leave_failed(j, "k")
-        record = j.record("k")
+        record = j.get_effect("k")
         assert record is not None
         assert (record.phase, record.attempts) == ("failed", attempt)
 
@@ -199,7 +199,7 @@ def test_run_exception_leaves_intent_open(j: Journal) -> None:
 
     assert (caught.value.key, caught.value.reason) == ("k", "run-failed")
     assert caught.value.__cause__ is boom
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.attempts, record.proof) == ("intent", 1, None)
 
@@ -207,7 +207,7 @@ def test_run_exception_leaves_intent_open(j: Journal) -> None:
 def test_run_exception_records_released_event(j: Journal) -> None:
     leave_open(j, "k", Boom("socket died"))
 
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.reason) == ("intent", "run-failed")
     assert "socket died" in str(record.error)
@@ -226,7 +226,7 @@ def test_open_intent_is_reconciled_and_never_run(j: Journal) -> None:
     assert outcome == Accepted({"id": "m-1"}, "reconcile")
     assert (run.count, reconcile.count) == (0, 1)
     assert phases(j, "k") == ["intent", "released", "accepted"]
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.attempts, record.proof, record.via) == ("accepted", 1, {"id": "m-1"}, "reconcile")
 
@@ -241,7 +241,7 @@ def test_none_from_reconcile_records_uncertain(j: Journal) -> None:
     assert run.count == 0
     event = j.history("k")[-1]
     assert (event.phase, event.via) == ("uncertain", "reconcile")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.phase == "uncertain"
 
@@ -271,7 +271,7 @@ def test_not_performed_from_reconcile_runs_again(j: Journal) -> None:
     seen: list[Any] = []
 
     def run() -> str:
-        seen.extend([j.record("k"), phases(j, "k")])
+        seen.extend([j.get_effect("k"), phases(j, "k")])
         return "m-1"
 
     outcome = j.effect("k", run=run, reconcile=Stub(NotPerformed("no such id")))
@@ -310,7 +310,7 @@ def test_not_performed_from_reconcile_and_run_records_both_failures(j: Journal) 
 def test_base_exception_from_run_propagates_and_leaves_intent_open(j: Journal, interrupt: BaseException) -> None:
     with pytest.raises(type(interrupt)) as caught:
         j.effect("k", run=Stub(interrupt), reconcile=unused())
-    record = j.record("k")
+    record = j.get_effect("k")
     run = unused()
     outcome = j.effect("k", run=run, reconcile=Stub("m-1"))
 
@@ -339,7 +339,7 @@ INVALID_PROOFS = {
 def test_unserializable_proof_from_run_leaves_intent_open(j: Journal, name: str) -> None:
     with pytest.raises(EffectUnresolvedError) as caught:
         j.effect("k", run=lambda: INVALID_PROOFS[name], reconcile=unused())
-    record = j.record("k")
+    record = j.get_effect("k")
     run = unused()
     outcome = j.effect("k", run=run, reconcile=Stub("m-1"))
 
@@ -354,7 +354,7 @@ def test_rejected_proof_path_is_raised_in_full_and_recorded_redacted(j: Journal)
     with pytest.raises(EffectUnresolvedError) as caught:
         j.effect("k", run=lambda: {"secret": [datetime.date(2024, 1, 1)]}, reconcile=unused())
     assert caught.value.reason == "proof-rejected"
-    record = j.record("k")
+    record = j.get_effect("k")
 
     assert "$.secret[0]" in str(caught.value)
     assert record is not None
@@ -442,7 +442,7 @@ def test_reconcile_error_is_reported_instead_of_earlier_run_error(j: Journal, re
 
 def test_reconcile_exception_records_nothing(j: Journal) -> None:
     leave_open(j, "k")
-    before = j.record("k")
+    before = j.get_effect("k")
     boom, run = Boom("provider is down"), unused()
 
     with pytest.raises(EffectUnresolvedError) as caught:
@@ -450,7 +450,7 @@ def test_reconcile_exception_records_nothing(j: Journal) -> None:
 
     assert (caught.value.key, caught.value.reason) == ("k", "reconcile-failed")
     assert caught.value.__cause__ is boom
-    assert j.record("k") == before
+    assert j.get_effect("k") == before
     assert phases(j, "k") == ["intent", "released"]
     assert run.count == 0
 

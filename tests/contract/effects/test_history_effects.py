@@ -69,7 +69,7 @@ def test_effects_are_ordered_by_key(filled: Journal) -> None:
 
 def test_listed_records_equal_individual_lookups(filled: Journal) -> None:
     for record in [*filled.effects(), *filled.unfinished()]:
-        assert record == filled.record(record.key)
+        assert record == filled.get_effect(record.key)
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 100])
@@ -229,7 +229,7 @@ def test_history_has_every_event_in_order(j: Journal, clock: Clock) -> None:
     leave_open(j, "k")
     clock.advance()
     j.effect("k", run=unused(), reconcile=Stub(None))
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="asked")
     accept(j, "k", "m-1")
@@ -298,7 +298,7 @@ def test_owner_is_the_handle_that_wrote_the_intent(open_journal: Callable[..., J
 
     owners = [again.history(key)[0].owner for key in ("a", "b", "c")]
     assert owners[0] == owners[1] != owners[2]
-    record = again.record("a")
+    record = again.get_effect("a")
     assert record is not None
     assert record.owner == owners[0]
 
@@ -306,7 +306,7 @@ def test_owner_is_the_handle_that_wrote_the_intent(open_journal: Callable[..., J
 def test_uncertain_record_has_no_proof(j: Journal) -> None:
     leave_uncertain(j, "k")
 
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.proof) == ("uncertain", None)
     assert j.effect("k", run=unused(), reconcile=unused()) == Uncertain()

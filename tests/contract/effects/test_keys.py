@@ -75,7 +75,7 @@ def test_similar_effect_keys_do_not_collide(j: Journal) -> None:
         assert accept(j, key, index) == Accepted(index, "run")
 
     for index, key in enumerate(DISTINCT):
-        record = j.record(key)
+        record = j.get_effect(key)
         assert record is not None
         assert (record.key, record.proof, record.attempts) == (key, index, 1)
         assert type(record.key) is type(key)
@@ -113,7 +113,7 @@ METHODS: dict[str, Callable[[Journal, Any], Any]] = {
     "effect": lambda j, key: j.effect(key, run=unused(), reconcile=unused()),
     "run_effect": lambda j, key: j.run_effect(key, unused()),
     "step": lambda j, key: j.step(key, unused()),
-    "record": lambda j, key: j.record(key),
+    "get_effect": lambda j, key: j.get_effect(key),
     "history": lambda j, key: j.history(key),
     "resolve": lambda j, key: j.resolve(key, Uncertain(), expected_position=0, reason="r"),
     "clear_effect": lambda j, key: j.clear_effect(key, reason="r"),

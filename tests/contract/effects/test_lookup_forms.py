@@ -95,7 +95,7 @@ def test_lookup_that_needs_an_argument_is_refused_before_the_charge(j: Journal, 
     with pytest.raises(TypeError):
         j.recover(0, intents=lambda _: [Intent("charge", run=bank.charge, reconcile=lookup)])
 
-    assert (bank.charges, j.record("charge")) == ([], None)
+    assert (bank.charges, j.get_effect("charge")) == ([], None)
 
 
 def test_missing_argument_that_a_wrapper_hides_leaves_the_charge_unresolved(j: Journal) -> None:

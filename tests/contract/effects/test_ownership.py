@@ -329,7 +329,7 @@ def test_late_outcome_does_not_affect_newer_attempt(
     blocker = BlockingStub(late)
     old = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", Uncertain(), expected_position=record.position, reason="r")
     clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
@@ -368,13 +368,13 @@ def test_reconcile_result_for_cleared_effect_is_discarded(j: Journal, start_peer
 @pytest.mark.slow
 def test_failed_reconcile_in_other_process_writes_nothing(j: Journal, start_peer: Start) -> None:
     leave_open(j, "k")
-    before, head = j.record("k"), j.head()
+    before, head = j.get_effect("k"), j.head()
     reconciler = start_peer("call", key="k", run=[], reconcile=["raise"])
     reconciler.expect("opened")
     message = reconciler.expect("raised")
 
     assert (message["error"], message["reason"]) == ("EffectUnresolvedError", "reconcile-failed")
-    assert (j.record("k"), j.head()) == (before, head)
+    assert (j.get_effect("k"), j.head()) == (before, head)
     reconciler.finish()
 
 
@@ -528,7 +528,7 @@ def test_writer_lock_timeout_before_intent_prevents_run(
 
     assert caught.value.pid == writer.pid
     assert run.count == 0
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
     writer.kill()
     assert j.effect("k", run=lambda: 1, reconcile=unused()) == Accepted(1, "run")
 

@@ -169,7 +169,7 @@ def test_resolve_during_reconcile_takes_precedence(j: Journal, answer: Any) -> N
     blocker, run = BlockingStub(Stub(answer)), unused()
     call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=blocker))
     blocker.wait_until_entered()
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", Accepted("by hand", "resolve"), expected_position=record.position, reason="r")
     blocker.open()
@@ -185,7 +185,7 @@ def test_resolve_as_not_performed_during_reconcile_runs_once(j: Journal, answer:
     blocker, run = BlockingStub(Stub(answer)), Stub("m-2")
     call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=blocker))
     blocker.wait_until_entered()
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", NotPerformed("asked them"), expected_position=record.position, reason="r")
     blocker.open()
@@ -264,4 +264,4 @@ def test_error_has_the_stored_record_if_the_release_was_not_committed(open_journ
         j.effect("k", run=unused(), reconcile=lambda: 1 / 0)
 
     assert phases(j, "k") == ["intent"]
-    assert caught.value.record == j.record("k")
+    assert caught.value.record == j.get_effect("k")

@@ -95,7 +95,7 @@ def test_request_binding_survives_retries_and_resolve(j: Journal) -> None:
     leave_open(j, "k", request="asked")
     with pytest.raises(EffectUnresolvedError):
         j.effect("k", run=unused(), reconcile=Stub(Boom("down")), request="asked")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="r")
 

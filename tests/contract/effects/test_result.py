@@ -102,7 +102,7 @@ def test_effect_that_may_have_happened_or_may_still_happen_is_unresolved(j: Jour
     with pytest.raises(EffectUnresolvedError) as caught:
         j.result("k")
 
-    assert (caught.value.reason, caught.value.record) == ("no-result", j.record("k"))
+    assert (caught.value.reason, caught.value.record) == ("no-result", j.get_effect("k"))
 
 
 def test_refusal_is_in_doubt_after_a_late_success(open_journal: Open, clock: Clock) -> None:

@@ -24,7 +24,7 @@ def test_result_is_returned_and_recorded(j: Journal) -> None:
     seen: list[Any] = []
 
     def run() -> dict[str, int]:
-        seen.append(j.record("k"))
+        seen.append(j.get_effect("k"))
         return {"id": 1}
 
     first = j.run_effect("k", run)
@@ -32,7 +32,7 @@ def test_result_is_returned_and_recorded(j: Journal) -> None:
 
     assert first == again == {"id": 1}
     assert (seen[0].phase, seen[0].attempts, seen[0].guarantee) == ("intent", 1, "idempotent")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.guarantee, record.phase, record.attempts, record.proof, record.via) == (
         "idempotent",
@@ -50,7 +50,7 @@ def test_run_exception_is_recorded_as_failed_and_propagates(j: Journal, error: E
         j.run_effect("k", Stub(error))
 
     assert caught.value is error
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.phase, record.attempts) == ("failed", 1)
     assert record.error == f"{type(error).__name__}: {error}"
@@ -64,20 +64,20 @@ def test_failed_attempt_is_run_again(j: Journal, clock: Clock) -> None:
     seen: list[Any] = []
 
     def run() -> str:
-        seen.append(j.record("k"))
+        seen.append(j.get_effect("k"))
         return "done"
 
     assert j.run_effect("k", run) == "done"
     assert (seen[0].phase, seen[0].attempts) == ("intent", 2)
     assert phases(j, "k") == ["intent", "failed", "intent", "accepted"]
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.attempts, record.first_at, record.last_at) == (2, START, START + 3)
 
 
 def test_open_intent_is_run_again(j: Journal) -> None:
     leave_open(j, "k")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.phase == "intent"
 
@@ -146,7 +146,7 @@ def test_unserializable_result_leaves_intent_open(j: Journal, result: Any) -> No
         j.run_effect("k", lambda: result)
 
     assert (caught.value.key, caught.value.reason) == ("k", "proof-rejected")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.phase == "intent"
     assert "failed" not in phases(j, "k")
@@ -158,7 +158,7 @@ def test_base_exception_propagates_and_leaves_intent_open(j: Journal, interrupt:
         j.run_effect("k", Stub(interrupt))
 
     assert caught.value is interrupt
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.phase == "intent"
     assert "failed" not in phases(j, "k")
@@ -166,7 +166,7 @@ def test_base_exception_propagates_and_leaves_intent_open(j: Journal, interrupt:
 
 def test_effect_resolved_as_uncertain_raises(j: Journal) -> None:
     leave_open(j, "k")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", Uncertain(), expected_position=record.position, reason="gave up")
     run = unused()
@@ -179,7 +179,7 @@ def test_effect_resolved_as_uncertain_raises(j: Journal) -> None:
 
 def test_effect_resolved_as_accepted_returns_proof(j: Journal) -> None:
     leave_failed(j, "k")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", Accepted("by hand", "resolve"), expected_position=record.position, reason="called them")
 
@@ -188,7 +188,7 @@ def test_effect_resolved_as_accepted_returns_proof(j: Journal) -> None:
 
 def test_effect_resolved_as_not_performed_counts_as_failed(j: Journal) -> None:
     leave_open(j, "k")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     j.resolve("k", NotPerformed("asked them"), expected_position=record.position, reason="asked them")
 

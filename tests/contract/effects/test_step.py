@@ -79,7 +79,7 @@ def test_steps_survive_reopening(open_journal: Callable[..., Journal]) -> None:
 def test_steps_and_effects_have_separate_keys(j: Journal) -> None:
     j.step("k", lambda: "step")
 
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
     assert list(j.effects()) == []
     assert accept(j, "k", "effect") == Accepted("effect", "run")
     assert j.step("k", unused()) == "step"

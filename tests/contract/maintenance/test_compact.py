@@ -397,7 +397,7 @@ def test_settled_and_later_effects_do_not_block_compaction(j: Journal) -> None:
     leave_open(j, three.effect_key("mail"))
 
     assert j.compact("s", 2) == 2
-    record = j.record(one.effect_key("mail"))
+    record = j.get_effect(one.effect_key("mail"))
     assert record is not None
     assert record.phase == "accepted"
     assert [event.phase for event in j.history(two.effect_key("mail"))][-1] == "uncertain"

@@ -102,7 +102,7 @@ def test_effect_that_ran_for_another_event_stays(j: Journal, clock: Clock) -> No
     clock.advance(LONGER)
 
     assert forget(j).events == 1
-    assert j.record(key) is not None
+    assert j.get_effect(key) is not None
 
 
 def test_event_with_many_steps_loses_them_all(j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -135,7 +135,7 @@ def test_cleared_key_is_pruned_without_tombstone(j: Journal, clock: Clock) -> No
 
     assert j.prune_effects(settled_before=clock.now + 1, keep=unused()) == 0
 
-    assert (j.history("k"), j.record("k"), j.stats().pruned) == ([], None, 0)
+    assert (j.history("k"), j.get_effect("k"), j.stats().pruned) == ([], None, 0)
     assert accept(j, "k", "again") == Accepted("again", "run")
     assert phases(j, "k") == ["intent", "accepted"]
     assert list(j.verify()) == []
@@ -150,7 +150,7 @@ def test_pruning_survives_reopening(open_journal: Callable[..., Journal], clock:
     again = open_journal()
 
     with pytest.raises(EffectPrunedError):
-        again.record("k")
+        again.get_effect("k")
     assert again.head() == head
     assert again.append("s", 1, op_id="1").position == head + 1
     assert list(again.verify()) == []
@@ -263,7 +263,7 @@ def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
     for call in (
         lambda: accept(reader, "a"),
         lambda: reader.run_effect("a", unused()),
-        lambda: reader.record("a"),
+        lambda: reader.get_effect("a"),
         lambda: reader.history("a"),
     ):
         with pytest.raises(EffectPrunedError):
@@ -286,7 +286,7 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
         lambda: j.effect("k", run=unused(), reconcile=unused()),
         lambda: j.effect("k", run=unused(), reconcile=unused(), request={"amount": 1}),
         lambda: j.run_effect("k", unused()),
-        lambda: j.record("k"),
+        lambda: j.get_effect("k"),
         lambda: j.history("k"),
         lambda: j.resolve("k", NotPerformed("x"), expected_position=position, reason="r"),
     ):
@@ -312,7 +312,7 @@ def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
 
     j.clear_effect("k", reason="the letter came back")
 
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
     assert j.run_effect("k", lambda: "again") == "again"
     assert (j.history("k")[0].attempt, j.history("k")[0].owner) == (0, "")
     assert [(event.phase, event.reason) for event in j.history("k")] == [
@@ -320,7 +320,7 @@ def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
         ("intent", None),
         ("accepted", None),
     ]
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert record.attempts == 1
     assert j.stats().pruned == 0
@@ -342,7 +342,7 @@ def test_unknown_key_is_not_reported_as_pruned(j: Journal, clock: Clock) -> None
     accept(j, "k")
     j.prune_effects(settled_before=clock.now + 1)
 
-    assert (j.record("never"), j.history("never")) == (None, [])
+    assert (j.get_effect("never"), j.history("never")) == (None, [])
     with pytest.raises(EffectConflictError):
         j.resolve("never", Uncertain(), expected_position=1, reason="r")
     head = j.head()
@@ -524,7 +524,7 @@ def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal
 
     def shipments(event: journal.Committed) -> Iterator[Intent]:
         yield Intent(event.effect_key("ship"), run=lambda: "parcel-1", idempotent=False)
-        shipment = j.record(event.effect_key("ship"))
+        shipment = j.get_effect(event.effect_key("ship"))
         assert shipment is not None
         yield Intent(event.effect_key("mail"), run=partial(mail, shipment.proof), idempotent=False)
 

@@ -26,7 +26,7 @@ OUTCOMES: dict[str, Any] = {
 
 
 def position(j: Journal, key: Any) -> int:
-    record = j.record(key)
+    record = j.get_effect(key)
     assert record is not None
     return record.position
 
@@ -40,7 +40,7 @@ def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str
 
     j.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), reason="looked at their console")
 
-    record, event = j.record("k"), j.history("k")[-1]
+    record, event = j.get_effect("k"), j.history("k")[-1]
     assert record is not None
     assert (record.phase, record.position, record.last_at) == (outcome, head + 1, START + 9)
     assert (event.phase, event.via, event.reason) == (outcome, "resolve", "looked at their console")
@@ -54,7 +54,7 @@ def test_resolved_as_accepted_is_returned(j: Journal, phase: str) -> None:
     j.resolve("k", Accepted({"id": 5}, "run"), expected_position=position(j, "k"), reason="r")
 
     assert j.effect("k", run=unused(), reconcile=unused()) == Accepted({"id": 5}, "resolve")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.proof, record.via) == ({"id": 5}, "resolve")
 
@@ -70,12 +70,12 @@ def test_resolved_as_uncertain_is_returned(j: Journal, phase: str) -> None:
 @pytest.mark.parametrize("phase", LEAVE)
 def test_resolved_as_not_performed_runs_again(j: Journal, phase: str) -> None:
     LEAVE[phase](j, "k")
-    before = j.record("k")
+    before = j.get_effect("k")
     assert before is not None
     j.resolve("k", NotPerformed("no trace"), expected_position=before.position, reason="r")
 
     assert j.effect("k", run=lambda: "m-1", reconcile=unused()) == Accepted("m-1", "run")
-    after = j.record("k")
+    after = j.get_effect("k")
     assert after is not None
     assert after.attempts == before.attempts + 1
 
@@ -96,13 +96,13 @@ def test_resolving_accepted_effect_conflicts(j: Journal, outcome: str) -> None:
 @pytest.mark.parametrize("phase", LEAVE)
 def test_wrong_expected_position_conflicts(j: Journal, phase: str, outcome: str) -> None:
     LEAVE[phase](j, "k")
-    before, head, actual = j.record("k"), j.head(), position(j, "k")
+    before, head, actual = j.get_effect("k"), j.head(), position(j, "k")
 
     for stale in (0, actual - 1, actual + 1, head + 100):
         with pytest.raises(EffectConflictError):
             j.resolve("k", OUTCOMES[outcome], expected_position=stale, reason="r")
 
-    assert (j.record("k"), j.head()) == (before, head)
+    assert (j.get_effect("k"), j.head()) == (before, head)
 
 
 def test_second_resolve_at_same_position_conflicts(j: Journal) -> None:
@@ -120,18 +120,18 @@ def test_resolving_unknown_key_raises(j: Journal) -> None:
     with pytest.raises(Exception):  # noqa: B017 - the contract does not name the type
         j.resolve("k", Uncertain(), expected_position=0, reason="r")
 
-    assert (j.record("k"), j.head()) == (None, 0)
+    assert (j.get_effect("k"), j.head()) == (None, 0)
 
 
 @pytest.mark.parametrize("proof", [float("nan"), (1, 2), object(), "x" * 70_000], ids=["nan", "tuple", "object", "big"])
 def test_resolve_rejects_unserializable_proof(j: Journal, proof: Any) -> None:
     leave_open(j, "k")
-    before, head = j.record("k"), j.head()
+    before, head = j.get_effect("k"), j.head()
 
     with pytest.raises(Exception):  # noqa: B017 - the contract does not name the type
         j.resolve("k", Accepted(proof, "resolve"), expected_position=position(j, "k"), reason="r")
 
-    assert (j.record("k"), j.head()) == (before, head)
+    assert (j.get_effect("k"), j.head()) == (before, head)
 
 
 @pytest.mark.parametrize("outcome", [None, "accepted", 1, Accepted, ValueError("no")], ids=repr)
@@ -269,7 +269,7 @@ def test_cleared_effect_restarts_at_first_attempt(j: Journal, clock: Clock, phas
 
     j.clear_effect("k", reason="sent by mail instead")
 
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
     assert list(j.effects()) == []
     assert j.unfinished() == []
     event = j.history("k")[-1]
@@ -280,7 +280,7 @@ def test_cleared_effect_restarts_at_first_attempt(j: Journal, clock: Clock, phas
         START + 4,
     )
     assert accept(j, "k", "new") == Accepted("new", "run")
-    record = j.record("k")
+    record = j.get_effect("k")
     assert record is not None
     assert (record.attempts, record.first_at) == (1, START + 4)
 
@@ -343,7 +343,7 @@ def test_clearing_effect_running_in_other_process_raises(
     assert (caught.value.key, caught.value.pid) == ("k", peer.pid)
     peer.kill()
     j.clear_effect("k", reason="r")
-    assert j.record("k") is None
+    assert j.get_effect("k") is None
 
 
 def test_clear_does_not_affect_similar_keys(j: Journal) -> None:
@@ -364,6 +364,6 @@ def test_clear_survives_reopening(open_journal: Callable[..., Journal]) -> None:
     j.close()
     again = open_journal()
 
-    assert again.record("k") is None
+    assert again.get_effect("k") is None
     assert again.unfinished() == []
     assert again.effect("k", run=Stub("new"), reconcile=unused()) == Accepted("new", "run")

@@ -61,8 +61,8 @@ class Badges:
         stop = self.recover(**options).stopped
         return stop.reason if stop else None
 
-    def record(self, badge: str = "badge-1") -> EffectRecord:
-        record = self.j.record(grant_key(badge))
+    def get_effect(self, badge: str = "badge-1") -> EffectRecord:
+        record = self.j.get_effect(grant_key(badge))
         assert record is not None
         return record
 

@@ -16,7 +16,7 @@ class Desk(Payouts):
         self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
 
     def answer(self, event: Committed, *, resend: bool = False) -> None:
-        record = self.admin.journal.record(event.effect_key("pay"))
+        record = self.admin.journal.get_effect(event.effect_key("pay"))
         assert record
         self.admin.resolve(record.key, NotPerformed("refused"), expected_position=record.position, resend=resend, **BY)
 

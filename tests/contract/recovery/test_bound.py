@@ -50,7 +50,7 @@ class Bank:
         self.j.recover("bank", intents=self._intents, start="beginning")
 
     def are_charges_uncertain(self) -> bool:
-        records = [self.j.record(f"{customer} charge") for customer in CUSTOMERS]
+        records = [self.j.get_effect(f"{customer} charge") for customer in CUSTOMERS]
         return all(record is not None and record.phase == "uncertain" for record in records)
 
     def accept_charges(self) -> None:

@@ -200,7 +200,7 @@ def test_changed_request_stops_until_it_is_allowed(payroll: Payroll) -> None:
 
     with pytest.raises(EffectConflictError, match="another request under"):
         transfer("ann")
-    assert payroll.j.record("wage") is None
+    assert payroll.j.get_effect("wage") is None
     payroll.j.confirm_restored(ignore_changes=["request"])
     assert transfer("ann") == journal.Accepted("bob", "reconcile")
 

@@ -25,7 +25,7 @@ def test_cancellation_in_a_backlog_finds_the_machine_of_its_order(j: Journal, co
     def intents(event: Committed) -> list[Intent]:
         if event.op_id == "order":
             return [Intent(("create", event.stream), lambda: f"vm-{event.stream}", idempotent=False)]
-        machine = j.record(("create", event.stream))
+        machine = j.get_effect(("create", event.stream))
         if machine is None or machine.phase != "accepted":
             return []
         return [Intent(event.effect_key("destroy"), partial(destroyed.append, machine.proof), idempotent=False)]
@@ -81,7 +81,7 @@ class Program:
         return "all" if self._reads_other_streams else stream
 
     def _generate(self, event: Committed) -> Iterator[Intent]:
-        record = self.j.record(f"{event.data['reads']}.0")
+        record = self.j.get_effect(f"{event.data['reads']}.0")
         result = None if record is None else (record.phase, record.proof)
         choices = random.Random(f"{event.data['salt']} {result}")
         for number in range(choices.randrange(4)):
@@ -128,7 +128,7 @@ def test_async_generator_awaits_an_earlier_result(path: Path, concurrency: int) 
     async def main() -> None:
         async def intents(event: Committed) -> AsyncIterator[Intent]:
             yield Intent("create", Stub("10.0.0.7"), idempotent=False)
-            machine = await j.record("create")
+            machine = await j.get_effect("create")
             assert machine is not None
             yield Intent("register", partial(register, machine.proof), idempotent=False)
 
@@ -172,7 +172,7 @@ def test_async_generator_is_closed_by_the_task_that_has_run_it(path: Path, concu
             with contextlib.suppress(TypeError, asyncio.CancelledError):
                 await recovery
             await asyncio.wait_for(closed.wait(), 60)
-            assert await j.record("register") is None
+            assert await j.get_effect("register") is None
 
     asyncio.run(main())
 

@@ -63,7 +63,7 @@ def test_cursor_does_not_pass_an_earlier_event_that_is_running(payroll: Payroll,
     slow = payroll.slow_down("ann 1")
     payroll.add("ann 1", "bob 1")
     with payroll.consumer():
-        wait_until(lambda: (record := payroll.j.record("bob 1")) and record.phase == "accepted")
+        wait_until(lambda: (record := payroll.j.get_effect("bob 1")) and record.phase == "accepted")
         cursor = payroll.j.cursor("wages")
         slow.open()
 
@@ -166,6 +166,6 @@ def test_failover_during_the_effect_keeps_the_cursor_out_of_its_outcome(
             store: Any = j._store
             store.mark_restored()
             slow.open()
-            wait_until(lambda: (record := j.record("ann 1")) and record.phase == "accepted")
+            wait_until(lambda: (record := j.get_effect("ann 1")) and record.phase == "accepted")
 
     assert shared == set()

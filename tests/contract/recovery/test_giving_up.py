@@ -45,7 +45,7 @@ def end_after(badges: Badges, trouble: str) -> None:
 def test_effect_that_is_still_wanted_runs(badges: Badges) -> None:
     assert badges.stop_reason() is None
 
-    assert (badges.sent, badges.record().gave_up) == (["grant", "welcome"], None)
+    assert (badges.sent, badges.get_effect().gave_up) == (["grant", "welcome"], None)
 
 
 @with_each_guarantee
@@ -93,7 +93,7 @@ def test_condition_sees_a_deadline_that_passes_during_the_call(badges: Badges) -
 
     badges.j.recover("doors", intents=lambda event: [slow_step, *badges.intents(event)])
 
-    assert (badges.sent, badges.record().gave_up) == ([], "Unwanted")
+    assert (badges.sent, badges.get_effect().gave_up) == ([], "Unwanted")
 
 
 def test_effect_waits_while_its_deadline_cannot_fire(open_journal: Callable[..., Journal], clock: Clock) -> None:
@@ -140,7 +140,7 @@ def test_effect_is_not_sent_if_it_becomes_unwanted_during_its_lookup(badges: Bad
     badges.wait(GRACE)
 
     assert badges.stop_reason() is None
-    assert (badges.sent, badges.record().gave_up) == (["grant"], "Unwanted")
+    assert (badges.sent, badges.get_effect().gave_up) == (["grant"], "Unwanted")
 
 
 @pytest.mark.parametrize("error", [Boom(), NotPerformed(), EffectFailedError("other", "Declined: no")])
@@ -150,7 +150,7 @@ def test_condition_that_raises_fails_the_event_and_leaves_nothing_in_doubt(badge
     with pytest.raises(type(error), match="give_up_if of event 'issue'"):
         badges.recover()
 
-    assert (badges.sent, badges.j.record(grant_key())) == ([], None)
+    assert (badges.sent, badges.j.get_effect(grant_key())) == ([], None)
     assert (badges.stop_reason(), badges.sent) == (None, ["grant", "welcome"])
 
 
@@ -163,7 +163,7 @@ def test_condition_can_be_a_coroutine_function(tmp_path: Path) -> None:
 
             await j.append("badge-1", "ended", op_id="end")
             await j.recover(intents=lambda _: [Intent("grant", unused(), idempotent=False, give_up_if=has_ended)])
-            return await j.record("grant")
+            return await j.get_effect("grant")
 
     record = asyncio.run(main())
 
@@ -215,8 +215,8 @@ def test_effect_gives_up_after_an_attempt_that_began_after_the_period(badges: Ba
     settled = badges.recover()
 
     assert (settled.stopped, settled.failed_permanently, badges.sent) == (None, 1, ["grant"] * 4)
-    assert badges.record().gave_up == "GivenUp"
-    assert "connection refused" in str(badges.record().error)
+    assert badges.get_effect().gave_up == "GivenUp"
+    assert "connection refused" in str(badges.get_effect().error)
     assert [effect.record.key for effect in badges.admin.attention(failed=True)] == [grant_key()]
 
 
@@ -250,7 +250,7 @@ def test_intent_that_was_withdrawn_is_no_attempt(badges: Badges) -> None:
 
         with mock.patch("recovery.halts.Halts.check", check), pytest.raises(Boom):
             badges.j.recover("doors", intents=lambda _: intents)
-        assert badges.record().reason == "not-started"
+        assert badges.get_effect().reason == "not-started"
 
     badges.options = FOR_THREE_DAYS
     withdraw_an_intent()
@@ -274,7 +274,7 @@ def test_resend_gets_one_more_attempt(badges: Badges) -> None:
     badges.admin.retry_consumer("doors", skipped=1, **BY)
     badges.recover()
 
-    assert (badges.sent, badges.record().gave_up) == (["grant"] * 5, "GivenUp")
+    assert (badges.sent, badges.get_effect().gave_up) == (["grant"] * 5, "GivenUp")
 
 
 def test_event_does_not_inherit_the_period_of_a_shared_key(badges: Badges) -> None:
@@ -300,7 +300,7 @@ def test_events_that_take_turns_at_a_shared_key_still_give_up(badges: Badges) ->
             badges.recover(0, stream=badge)
         badges.wait(DAY)
 
-    assert getattr(badges.j.record("account"), "gave_up", None) == "GivenUp"
+    assert getattr(badges.j.get_effect("account"), "gave_up", None) == "GivenUp"
 
 
 # Handlers and replays
@@ -365,7 +365,7 @@ def test_skipped_event_does_not_give_up(badges: Badges) -> None:
 
     badges.recover()
 
-    assert (badges.record().gave_up, badges.handled) == (None, [])
+    assert (badges.get_effect().gave_up, badges.handled) == (None, [])
 
 
 # An attempt that may have happened
@@ -404,7 +404,7 @@ def test_unknown_outcome_stops_even_a_consumer_that_passes_uncertain_effects(
     badges.wait(GRACE)
 
     assert badges.stop_reason(on_uncertain="continue") == "uncertain"
-    assert (badges.sent, badges.record().gave_up) == (["grant"], "Unwanted")
+    assert (badges.sent, badges.get_effect().gave_up) == (["grant"], "Unwanted")
 
     badges.admin.resolve(grant_key(), NotPerformed(), **BY)
     assert (badges.stop_reason(), badges.sent) == (None, ["grant", "revoke"])
@@ -461,7 +461,7 @@ def test_unwanted_effect_is_finished_work(open_journal: Callable[..., Journal], 
     assert not admin.status().needs_operator
     assert log.only("effect_failed").level == "info"
     assert j.forget_events("badge-", older_than=DAY).events == 1
-    assert (j.record(grant_key()), list(j.verify())) == (None, [])
+    assert (j.get_effect(grant_key()), list(j.verify())) == (None, [])
 
 
 def test_resend_asks_the_condition_again(badges: Badges) -> None:
@@ -486,7 +486,7 @@ def test_resent_effect_accepts_the_result_of_its_lookup(badges: Badges) -> None:
 
     badges.recover()
 
-    assert badges.record().phase == "accepted"
+    assert badges.get_effect().phase == "accepted"
 
 
 def test_compensation_that_gives_up_raises_the_alarm(badges: Badges) -> None:
@@ -611,7 +611,7 @@ def test_resubmitted_event_keeps_its_lost_give_up(restored: RestoredBadges) -> N
     restored.restore()
     restored.issue("badge-2")
 
-    assert (restored.stop_reason(), restored.record("badge-2").gave_up) == (None, "Unwanted")
+    assert (restored.stop_reason(), restored.get_effect("badge-2").gave_up) == (None, "Unwanted")
 
 
 @with_each_guarantee
@@ -622,7 +622,7 @@ def test_lost_give_up_stays_in_doubt(restored: RestoredBadges, idempotent: objec
     end_after(restored, "lost")
     restored.wait(GRACE)
     restored.recover()
-    phase = restored.record().phase
+    phase = restored.get_effect().phase
     restored.restore()
 
     restored.recover(on_uncertain="continue")
@@ -659,7 +659,7 @@ def test_lookup_that_is_down_does_not_rule_out_a_lost_attempt(restored: Restored
     restored.restore()
     restored.end()
 
-    assert (restored.stop_reason(), restored.j.record(grant_key())) == ("unresolved", None)
+    assert (restored.stop_reason(), restored.j.get_effect(grant_key())) == ("unresolved", None)
 
 
 @pytest.mark.slow
@@ -673,4 +673,4 @@ def test_effect_does_not_give_up_on_what_it_saw_before_a_failover(postgres_url: 
         badges.issue()
         badges.options["give_up_if"] = Stub(fail_over, False)
 
-        assert (badges.stop_reason(), j.record(grant_key())) == ("unresolved", None)
+        assert (badges.stop_reason(), j.get_effect(grant_key())) == ("unresolved", None)

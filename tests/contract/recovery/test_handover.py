@@ -231,4 +231,4 @@ def test_owner_carries_on_if_the_standby_stops_before_the_handover(
     slow_send.open()
     later = new.append("order-3", Ordered(), op_id="later")
 
-    wait_until(lambda: new.record(later.effect_key("mail")))
+    wait_until(lambda: new.get_effect(later.effect_key("mail")))

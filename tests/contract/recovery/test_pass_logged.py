@@ -65,7 +65,7 @@ def test_logged_success_is_passed_but_lost_attempt_stops(shop: Shop, on_unresolv
 
     assert shop.stops_at(on_unresolved=on_unresolved) == "charge c"
     assert shop.sent == ["ship a"]
-    record = shop.j.record("charge a")
+    record = shop.j.get_effect("charge a")
     assert record is not None
     assert record.phase == "uncertain"
 

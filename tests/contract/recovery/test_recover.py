@@ -169,7 +169,7 @@ def test_intents_receives_committed_operation(open_journal: Callable[..., Journa
     j.recover(0, intents=intents)
 
     assert seen == list(j.read())
-    assert j.record(seen[0].effect_key("mail")) is not None
+    assert j.get_effect(seen[0].effect_key("mail")) is not None
 
 
 def test_recovery_filters_by_stream(j: Journal) -> None:
@@ -322,7 +322,7 @@ def test_failed_effect_is_run_again(j: Journal, reconcile: Any) -> None:
     settled = j.recover(0, intents=intent_per_operation(Stub("done"), reconcile))
 
     assert (settled, settled.ran) == (1, 1)
-    record = j.record(("k", "a"))
+    record = j.get_effect(("k", "a"))
     assert record is not None
     assert (record.phase, record.attempts) == ("accepted", 2)
 
@@ -436,7 +436,7 @@ def test_recovery_stops_before_the_operation_whose_effect_failed(j: Journal, nam
     assert (stop.position, stop.stream, stop.op_id, stop.key, stop.reason) == (2, "s", "1", "bad", reason)
     assert type(stop.error) is error
     assert never.count == 0
-    assert (j.record("after"), j.record("c")) == (None, None)
+    assert (j.get_effect("after"), j.get_effect("c")) == (None, None)
 
 
 def test_stop_at_first_operation_returns_starting_cursor(j: Journal) -> None:
@@ -624,7 +624,7 @@ def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: An
     stop = settled.stopped
     assert stop is not None
     assert (settled, stop.reason, stop.key, stop.position) == (0, "uncertain", ("k", "a"), 1)
-    assert j.record(("k", "b")) is None
+    assert j.get_effect(("k", "b")) is None
     assert j.effect(("k", "a"), run=unused(), reconcile=unused()) == Uncertain()
 
 
@@ -656,7 +656,7 @@ def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -
     append(j, "a", "b")
     with pytest.raises(Boom):
         j.run_effect(("k", "a"), Stub(Boom("no")))
-    record = j.record(("k", "a"))
+    record = j.get_effect(("k", "a"))
     assert record is not None
     j.resolve(("k", "a"), Uncertain(), expected_position=record.position, reason="r")
 
@@ -671,7 +671,7 @@ def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: A
     append(j, "a", "b")
 
     def run() -> str:
-        record = j.record("first")
+        record = j.get_effect("first")
         assert record is not None
         BackgroundCall(lambda: j.resolve("first", Uncertain(), expected_position=record.position, reason="r")).result()
         return "late"
@@ -762,7 +762,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
         # Recovery may defer the exception until earlier effects have settled.
         assert raised is error
 
-    assert j.record(("k", "c")) is None
+    assert j.get_effect(("k", "c")) is None
     assert [record.phase for record in j.effects(phase="intent")] == []
     assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="continue") == 3
 
@@ -862,7 +862,7 @@ def test_no_intent_is_recorded_past_limit(j: Journal) -> None:
 
     j.recover(0, intents=intent_per_operation(Stub(1)), limit=1)
 
-    assert j.record(("k", "b")) is None
+    assert j.get_effect(("k", "b")) is None
 
 
 def test_progress_is_monotonic_and_ends_at_result(j: Journal) -> None:
@@ -913,14 +913,14 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
     def check(source: str) -> None:
         seen.append(source)
         for key in returned:
-            record = j.record(key)
+            record = j.get_effect(key)
             assert record is not None, (source, key)
             assert record.phase == "accepted", (source, key)
 
     def run(key: Key) -> Callable[[], str]:
         def work() -> str:
             check("run")
-            record = j.record(key)
+            record = j.get_effect(key)
             assert record is not None
             assert record.phase == "intent"
             returned.append(key)
@@ -962,7 +962,7 @@ def test_failure_does_not_record_next_intent(j: Journal, policy: Any) -> None:
         )
 
         assert settled.stopped is not None
-        assert j.record((name, 2)) is None
+        assert j.get_effect((name, 2)) is None
 
 
 def test_outcome_that_lost_to_an_operator_does_not_start_the_next_effect(open_journal: Any, clock: Any) -> None:
@@ -980,7 +980,7 @@ def test_outcome_that_lost_to_an_operator_does_not_start_the_next_effect(open_jo
 
     assert settled.stopped is not None
     assert (settled, settled.stopped.reason, settled.stopped.key) == (0, "failed", "first")
-    assert (never.count, j.record("second")) == (0, None)
+    assert (never.count, j.get_effect("second")) == (0, None)
 
 
 def test_concurrently_settled_next_effect_is_reused(j: Journal) -> None:
@@ -1125,5 +1125,5 @@ def test_generator_resumes_only_after_yielded_intent_runs(j: Journal) -> None:
     j.recover(intents=intents)
 
     assert sent == ["ann", "bob"]
-    records = [j.record(("mail", source)) for source in ("ann", "bob")]
+    records = [j.get_effect(("mail", source)) for source in ("ann", "bob")]
     assert [record.proof for record in records if record is not None] == ["msg-ann", "msg-bob"]

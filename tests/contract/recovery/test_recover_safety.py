@@ -26,7 +26,7 @@ def test_nothing_ships_after_an_uncertain_charge(j: Journal) -> None:
     stops = [stop(j.recover(intents=lambda _: plan)) for _ in range(3)]
 
     assert stops == [("unresolved", "charge"), ("uncertain", "charge"), ("uncertain", "charge")]
-    assert j.record("ship") is None
+    assert j.get_effect("ship") is None
 
 
 @pytest.mark.parametrize("container", [list, iter])
@@ -42,7 +42,7 @@ def test_orphaned_effect_stops_recovery(
         j.recover(intents=lambda _: [Intent(key, Stub(Boom()), reconcile=unused() if link == "open" else None)])
 
     assert stop(j.recover(intents=lambda _: container(renamed))) == ("orphaned", key)
-    assert j.record("payment") is None
+    assert j.get_effect("payment") is None
     assert j.recover(intents=lambda _: container(renamed), on_orphaned="ignore") == 1
 
 

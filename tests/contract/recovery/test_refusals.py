@@ -48,7 +48,7 @@ class Shop:
 
     @property
     def record(self) -> EffectRecord:
-        record = self.j.record("charge")
+        record = self.j.get_effect("charge")
         assert record is not None
         return record
 

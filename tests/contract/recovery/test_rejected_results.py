@@ -66,7 +66,7 @@ def test_failed_repeat_is_never_compensated_or_denied(j: Journal, error: Excepti
 
     stops = [recover(j, ship, **options).stopped for _ in range(4)]
 
-    record = j.record("ship")
+    record = j.get_effect("ship")
     assert (all(stops), refund.count) == (True, 0)
     assert record is not None
     with pytest.raises(EffectConflictError, match="succeeded"):
@@ -94,4 +94,4 @@ def test_crash_during_the_repeat_does_not_let_the_effect_give_up(open_journal: C
 
     recover(j, Stub(), reconcile=Stub(NotPerformed()), give_up_if=lambda: True)
 
-    assert getattr(j.record("ship"), "reason", None) == "proof-rejected"
+    assert getattr(j.get_effect("ship"), "reason", None) == "proof-rejected"

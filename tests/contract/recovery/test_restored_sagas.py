@@ -119,7 +119,7 @@ def test_handled_failure_stays_final_if_the_backup_has_it_as_uncertain(agency: L
         agency.admin.resolve(key("charge"), NotPerformed("checked"), **BY)
 
     assert (agency.stop_reason(), agency.requests) == (None, [])
-    assert agency.record("charge").reason == "handled"
+    assert agency.get_effect("charge").reason == "handled"
 
 
 def test_failed_compensation_raises_the_alarm_again(agency: LoggingAgency) -> None:
@@ -142,7 +142,7 @@ def test_cancelled_booking_is_not_booked_again(agency: LoggingAgency, is_open_in
 
     for booking in ("flight", "hotel"):
         assert agency.stop_reason() == "uncertain"
-        assert agency.record(booking).reason == "success-denied"
+        assert agency.get_effect(booking).reason == "success-denied"
         agency.admin.resolve(key(booking), Accepted(booking), **BY)
 
     assert (agency.stop_reason(), agency.requests) == (None, [])

@@ -117,7 +117,7 @@ def test_handler_that_raises_is_called_again_after_its_failure_was_recorded(agen
     agency.charge_options = {"on_permanent_failure": Stub(Boom())}
     with pytest.raises(Boom, match="on_permanent_failure of event 'order'"):
         agency.recover()
-    assert agency.record("charge").reason == "handled"
+    assert agency.get_effect("charge").reason == "handled"
     agency.charge_options = {}
 
     assert agency.stop_reason() is None
@@ -274,7 +274,7 @@ def test_consumer_continues_once_a_failure_in_doubt_is_resolved(agency: Agency, 
 
 def test_handled_failure_cannot_be_changed_or_sent_again(agency: Agency) -> None:
     agency.recover()
-    j, charge = agency.j, agency.record("charge")
+    j, charge = agency.j, agency.get_effect("charge")
 
     outcomes: list[Any] = [NotPerformed("no"), Accepted("paid"), Uncertain()]
     for outcome in outcomes:
@@ -290,7 +290,7 @@ def test_handled_failure_cannot_be_changed_or_sent_again(agency: Agency) -> None
     assert "resolve" not in str(raised.value)
     assert agency.admin.resend_stream("trips", "trip-1", **BY).events == 0
     assert not agency.admin.dismiss_event("trips", 1, **BY)
-    assert agency.record("charge") == charge
+    assert agency.get_effect("charge") == charge
 
 
 def test_handled_failure_is_finished_work(agency: Agency, clock: Clock) -> None:
@@ -308,7 +308,7 @@ def test_handled_failure_is_finished_work(agency: Agency, clock: Clock) -> None:
 
 def test_operators_reason_does_not_make_a_failure_handled(agency: Agency) -> None:
     time_out_first(agency)
-    position = agency.record("charge").position
+    position = agency.get_effect("charge").position
 
     agency.j.resolve(key("charge"), NotPerformed("no"), expected_position=position, reason="handled")
 

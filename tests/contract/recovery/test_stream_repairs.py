@@ -68,7 +68,7 @@ def test_dead_tenant_that_is_given_up_no_longer_holds_up_the_compaction_of_other
         tenants.j.compact("bob", tenants.at["bob-1"])
         tenants.j.compact("ann", tenants.at["ann-5"])
     assert tenants.sent == ["bob-1"]
-    assert tenants.j.record(("ann", 1, "ann-2", "post")) is None
+    assert tenants.j.get_effect(("ann", 1, "ann-2", "post")) is None
 
 
 @pytest.mark.parametrize("concurrency", [1, 8])
@@ -239,7 +239,7 @@ def test_resends_that_fail_can_be_given_up_again(tenants: Tenants) -> None:
         assert give_up(tenants) == (5, 0, 0)
 
         assert not tenants.wait_for(blocked=0).skipped
-        assert tenants.j.record(("ann", 1, "ann-2", "post")) is None
+        assert tenants.j.get_effect(("ann", 1, "ann-2", "post")) is None
 
 
 def test_events_after_a_dry_run_are_left_alone(tenants: Tenants) -> None:

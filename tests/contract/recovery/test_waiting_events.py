@@ -419,7 +419,7 @@ def test_resend_that_is_refused_again_is_listed_and_frees_its_stream(payroll: Pa
 
 def test_answer_for_an_uncertain_resend_frees_its_stream_at_once(payroll: Payroll) -> None:
     with with_failing_resend(payroll, TimeoutError()):
-        record = payroll.j.record("ann 1")
+        record = payroll.j.get_effect("ann 1")
         assert record
         payroll.admin.resolve("ann 1", Accepted(None), expected_position=record.position, **BY)
         payroll.wait_for("ann 2")

@@ -177,7 +177,7 @@ def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dic
     shop.sent.clear()
 
     order(shop, **options)
-    assert (shop.doubt(), shop.j.record("ship"), health(shop)) == (LATE_REPEAT, None, "alarm")
+    assert (shop.doubt(), shop.j.get_effect("ship"), health(shop)) == (LATE_REPEAT, None, "alarm")
 
     position = admin.status().cursors[0].position
     assert position is not None

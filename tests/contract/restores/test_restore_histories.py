@@ -73,7 +73,7 @@ def perform(shop: Shop, actions: list[Action]) -> None:
 
 def outcome(shop: Shop) -> Any:
     """Return the result of `k`, or the reason for which it is uncertain."""
-    record = shop.j.record("k")
+    record = shop.j.get_effect("k")
     assert record is not None
     return record.proof if record.phase == "accepted" else shop.doubt()[0]
 
@@ -117,7 +117,7 @@ def test_reason_of_an_operator_is_not_read_as_a_logged_outcome(shop: Shop) -> No
     def give_up() -> None:
         time_out(shop)
         for reason in ("not-performed", "arguments-changed"):
-            record = shop.j.record("k")
+            record = shop.j.get_effect("k")
             assert record is not None
             shop.j.resolve("k", Uncertain(), expected_position=record.position, reason=reason)
 

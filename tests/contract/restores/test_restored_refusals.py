@@ -58,7 +58,7 @@ def restore(shop: Shop, **options: Any) -> None:
 
 
 def outcome(shop: Shop) -> tuple[str, str | None, Any]:
-    record = shop.j.record("k")
+    record = shop.j.get_effect("k")
     assert record is not None
     return record.phase, record.reason, record.proof
 

@@ -100,7 +100,7 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
     for stream in ("orders", "large", "bulk"):
         by_name[f"read {stream}"] = lambda stream=stream: j.read(stream)  # type: ignore[misc]  # mypy cannot infer a default
     for key in [*(("mail", index) for index in (0, 5, 11)), "charge-0", "charge-3", "open", "rejected"]:
-        by_name[f"record {key}"] = lambda key=key: [j.record(key)]  # type: ignore[misc]  # as above
+        by_name[f"record {key}"] = lambda key=key: [j.get_effect(key)]  # type: ignore[misc]  # as above
         by_name[f"history {key}"] = lambda key=key: j.history(key)  # type: ignore[misc]  # as above
     for index in (0, 5, 11):
         by_name[f"effect {index}"] = lambda index=index: [j.effect(("mail", index), run=never, reconcile=never)]  # type: ignore[misc]  # as above

@@ -158,7 +158,7 @@ def first_key(j: journal.Journal) -> Key:
 
 def resolve_open(workspace: Workspace, injector: CrashInjector) -> None:
     with workspace.open() as j:
-        record = j.record(first_key(j))
+        record = j.get_effect(first_key(j))
         if record and record.phase == "intent":
             with injector.armed():
                 outcome = Accepted("found by hand")
@@ -168,7 +168,7 @@ def resolve_open(workspace: Workspace, injector: CrashInjector) -> None:
 
 def resolve_uncertain(workspace: Workspace, injector: CrashInjector) -> None:
     with workspace.open() as j:
-        record = j.record(first_key(j))
+        record = j.get_effect(first_key(j))
         if record and record.phase == "uncertain":
             with injector.armed():
                 absent = NotPerformed("the provider has no record")

@@ -148,7 +148,7 @@ def in_child(target: Callable[[], None]) -> int:
 CHILD_CALLS: dict[str, Callable[[journal.Journal], object]] = {
     "head": lambda j: j.head(),
     "read": lambda j: list(j.read()),
-    "record": lambda j: j.record("key"),
+    "get_effect": lambda j: j.get_effect("key"),
     "append": lambda j: j.append("s", {}, op_id="child"),
     "effect": lambda j: j.effect("key", run=lambda: "child", reconcile=unexpected_reconcile),
     "run_effect": lambda j: j.run_effect("key", lambda: "child"),

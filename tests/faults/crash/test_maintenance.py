@@ -61,7 +61,7 @@ def settle_one(workspace: Workspace) -> None:
 
 
 def position_of(j: journal.Journal, key: journal.Key) -> int:
-    record = j.record(key)
+    record = j.get_effect(key)
     assert record is not None
     return record.position
 

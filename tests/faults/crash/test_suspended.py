@@ -102,7 +102,7 @@ def try_all(workspace: Workspace, j: journal.Journal) -> ProbeResults:
     """Check that all reads succeed, then try to append and to run the effect."""
     (committed,) = j.read(limit=1)
     key = key_of(committed)
-    record = j.record(key)
+    record = j.get_effect(key)
     assert [event.phase for event in j.history(key)][-1:] == ([record.phase] if record else [])
     assert list(j.verify()) == []
     assert j.streams() == [STREAM]

@@ -54,7 +54,7 @@ CASES: dict[str, dict[str, tuple[Call, Call]]] = {
         "load": (append, lambda j, name: j.load(name).state.n),
         "sequence": (append, Journal.sequence),
         "streams": (append, lambda j, _: j.streams()),
-        "record": (resolve, Journal.record),
+        "get_effect": (resolve, Journal.get_effect),
         "history": (resolve, Journal.history),
         "unfinished": (resolve, lambda j, _: j.unfinished()),
         "effects": (resolve, lambda j, _: list(j.effects())),

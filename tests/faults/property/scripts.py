@@ -49,7 +49,7 @@ def resolve_in_thread(j: Journal, key: Key, outcome: Script) -> None:
     """Resolve an effect from another thread and context, as an operator would."""
 
     def resolve() -> None:
-        record = j.record(key)
+        record = j.get_effect(key)
         assert record is not None
         j.resolve(key, outcome_of(outcome), expected_position=record.position, reason="operator")
 

@@ -66,7 +66,7 @@ def test_effects_are_sorted_by_key(found: list[Key]) -> None:
 def test_keys_are_distinct_and_round_trip(found: list[Key]) -> None:
     with journal_with(found) as j:
         for key in found:
-            record = j.record(key)
+            record = j.get_effect(key)
             assert record is not None
             event = j.history(key)[-1]
             for returned in (record.key, event.key):
@@ -113,7 +113,7 @@ def test_clearing_a_key_does_not_affect_other_keys(found: list[Key]) -> None:
     with journal_with(found) as j:
         j.clear_effect(gone, reason="gone")
 
-        assert j.record(gone) is None
+        assert j.get_effect(gone) is None
         assert_same_keys(listed(j.effects()), sorted(rest, key=order))
         assert_same_keys(listed(j.unfinished()), sorted(rest, key=order))
         assert [event.phase for event in j.history(gone)] == ["intent", "failed", "cleared"]

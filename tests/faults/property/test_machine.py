@@ -477,7 +477,7 @@ class JournalMachine(RuleBasedStateMachine):
     def resolve(self, number: int, outcome: Script, stale: int) -> None:
         known = sorted(self.model.records, key=KEYS.index)
         key = known[number % len(known)]
-        record = self.j.record(key)
+        record = self.j.get_effect(key)
         assert record is not None
         self.compare(
             lambda: self.model.resolve(key, outcome, is_current=not stale),
@@ -721,7 +721,7 @@ class JournalMachine(RuleBasedStateMachine):
         assert list(map(plain_record, self.j.effects())) == list(map(plain_record, self.model.effects()))
         assert list(map(plain_record, self.j.unfinished())) == list(map(plain_record, self.model.unfinished()))
         for key in KEYS:
-            record, expected = self.j.record(key), self.model.records.get(key)
+            record, expected = self.j.get_effect(key), self.model.records.get(key)
             assert (record is None) == (expected is None)
             if record is not None and expected is not None:
                 assert plain_record(record) == plain_record(expected)

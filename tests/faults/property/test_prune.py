@@ -115,7 +115,7 @@ class JournalPair:
             else:
                 mine = comparable(one.history(key))
                 assert mine == (events[len(events) - len(mine) :] if key in self.truncated else events)
-                assert comparable([one.record(key)]) == comparable([other.record(key)])
+                assert comparable([one.get_effect(key)]) == comparable([other.get_effect(key)])
         assert one.stats().pruned == len(self.pruned) + len(self.pruned_steps)
         assert list(one.verify()) == list(other.verify()) == []
         self.check_log()
@@ -144,7 +144,7 @@ def call_of(j: Journal, name: str, arguments: list[Any]) -> Callable[[], Any]:
 
 
 def resolve(j: Journal, key: Any, outcome: Any) -> None:
-    record = j.record(key)
+    record = j.get_effect(key)
     j.resolve(key, outcome, expected_position=record.position if record else 1, reason="seen")
 
 

@@ -72,7 +72,7 @@ def test_every_method_returns_the_value_unchanged(value: Any) -> None:
             assert isinstance(again, Accepted)
             answers += [again.proof, j.run_effect("r", _never), j.step("p", _never)]
         with open_quietly(path) as j:
-            record = j.record("e")
+            record = j.get_effect("e")
             assert record is not None
             answers += [record.proof, j.history("e")[-1].proof, j.run_effect("r", _never), j.step("p", _never)]
             answers += [c.data for c in j.read()]

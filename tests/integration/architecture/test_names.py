@@ -52,7 +52,7 @@ METHODS = {
     "import_events",
     "load",
     "read",
-    "record",
+    "get_effect",
     "recover",
     "reindex",
     "resolve",

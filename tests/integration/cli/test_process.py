@@ -116,7 +116,7 @@ def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) 
     ]
 
     with journal.open(path) as j:
-        record = j.record("Brötchen")
+        record = j.get_effect("Brötchen")
     assert [process.returncode for process in result] == [0, 1, 0, 0], result
     assert record is not None
     assert (record.proof, record.reason) == ("für", "gezählt (by Zoë)")

@@ -194,7 +194,7 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
         )
 
     with journal.open(unsettled) as j:
-        record = j.record("charge")
+        record = j.get_effect("charge")
     assert "to record the outcome manually" in message
     assert rest == ""
     assert record is not None

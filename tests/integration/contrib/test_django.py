@@ -69,7 +69,7 @@ with contextlib.suppress(RuntimeError):
     pay(4)
 transaction.commit()
 transaction.set_autocommit(True)
-print(run_sql("SELECT * FROM payments"), j.record(("pay", 3)).phase)
+print(run_sql("SELECT * FROM payments"), j.get_effect(("pay", 3)).phase)
 
 class Payments(TestCase):
     def test(self):

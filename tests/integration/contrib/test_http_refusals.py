@@ -274,7 +274,7 @@ def test_recover_stays_at_a_refused_effect_until_it_is_resolved(
         assert (stopped.key, stopped.reason) == ("charge", reason)
     with pytest.raises(journal.EffectUnresolvedError) as raised:
         j.run_effect("charge", charge)
-    assert j.record("ship") is None
+    assert j.get_effect("ship") is None
     j.resolve("charge", Uncertain(), expected_position=raised.value.record.position, reason="checked")
     assert recover().ran == 1
 
@@ -301,7 +301,7 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
         assert (record.key, record.phase, record.reason) == ("charge", "uncertain", "refused")
         j.resolve("charge", Accepted("paid"), expected_position=record.position, reason="checked")
         j.wait_for_cursor("orders", event.position, timeout=30)
-        assert j.record("ship") is not None
+        assert j.get_effect("ship") is not None
 
 
 def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(

@@ -48,7 +48,7 @@ def test_async_condition_spares_only_the_renewal_before_the_cancellation() -> No
             after_return = await j.append("ann", "due", op_id="2026-06")
             settled = await j.recover(0, intents=lambda event: [renew(j, event)] if event.data == "due" else [])
             assert settled.ran == 1
-            records = [await j.record(event.effect_key("renew")) for event in (first, after_return)]
+            records = [await j.get_effect(event.effect_key("renew")) for event in (first, after_return)]
             return [record.gave_up for record in records if record]
 
     assert asyncio.run(main()) == ["Unwanted", None]

@@ -9,7 +9,7 @@ import journal
 from journal.testing import FakeProvider
 from tests.integration.docs.pages import wide_lines
 
-MOST_USED = {"append", "consumer", "effect", "execute", "follow", "load", "read", "record", "recover", "run_effect"}
+MOST_USED = {"append", "consumer", "effect", "execute", "follow", "load", "read", "get_effect", "recover", "run_effect"}
 DOCSTRINGS = {name: inspect.getdoc(method) or "" for name, method in vars(journal.Journal).items()}
 WITH_EXAMPLES = {name for name, text in DOCSTRINGS.items() if "```pycon" in text}
 

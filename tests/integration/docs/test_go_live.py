@@ -18,7 +18,7 @@ with journal.open(":memory:") as j:
     j.append("ann", "left", op_id="cancellation")
     for _ in range(2):
         assert j.recover(0, intents=intents).stopped is None
-    print(j.record(due.effect_key("renew")).gave_up, *bank.deliveries().values())
+    print(j.get_effect(due.effect_key("renew")).gave_up, *bank.deliveries().values())
 """
 
 

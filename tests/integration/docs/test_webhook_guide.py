@@ -91,7 +91,7 @@ def wait_for_delivery(j: journal.Journal, event: journal.Committed) -> None:
 
 
 def outcome(j: journal.Journal, event: journal.Committed) -> tuple[str, int]:
-    record = j.record(event.effect_key("post"))
+    record = j.get_effect(event.effect_key("post"))
     assert record is not None
     return record.phase, record.attempts
 

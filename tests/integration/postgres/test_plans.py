@@ -180,7 +180,7 @@ def measure_writes(j: Journal, meter: Meter) -> None:
     with meter.measure("effect"):
         j.effect(name, run=lambda: 1)
     with meter.measure("record"):
-        j.record(name)
+        j.get_effect(name)
     j.effect((name, "open"), run=open_another)
     with meter.measure("outbox"):
         with meter.connection.transaction():

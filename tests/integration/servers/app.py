@@ -92,7 +92,7 @@ def post_payment_in_thread(name: str, cents: Cents) -> dict[str, Any]:
 
 @app.get("/payments/{name}")
 async def get_payment(name: str) -> dict[str, Any]:
-    record = await a.record(key_of(name))
+    record = await a.get_effect(key_of(name))
     return {"phase": record.phase if record else None, "via": record.via if record else None}
 
 

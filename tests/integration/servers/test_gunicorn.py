@@ -80,7 +80,7 @@ def test_replacement_worker_reconciles_the_killed_workers_effect(server: Server,
         response = threads.submit(client.post, "/payments/interrupted", json={"cents": 100})
         provider.wait_until_delivered("interrupted")
         with journal.open(server.journal, events=Payment, readonly=True) as j:
-            record = j.record(key_of("interrupted"))
+            record = j.get_effect(key_of("interrupted"))
         assert record is not None
         assert record.phase == "intent"
         [running] = server.events("running")

@@ -36,7 +36,7 @@ def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
         j.append("receipts", Receipt(Card(brand="visa")), op_id="7")
         j.run_effect("mail", lambda: "sent")
         j.save_cursor("mails", 0)
-        values = [j.record("mail"), Admin(j).status(), next(j.read())]
+        values = [j.get_effect("mail"), Admin(j).status(), next(j.read())]
     record, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
     assert (record["proof"], status["cursors"][0]["name"]) == ("sent", "mails")
     assert (committed["op_id"], committed["data"]) == ("7", {"card": {"brand": "visa"}})

@@ -151,7 +151,7 @@ def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int]
     def scenario(path: str) -> None:
         bank.fail_next(NotPerformed)
         with journal.open(path, grace=0) as j:
-            if j.record(KEY) is None:
+            if j.get_effect(KEY) is None:
                 with contextlib.suppress(journal.EffectFailedError):
                     j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda: bank.find(KEY))
             word = "declined" if j.unfinished() else "receipt"
@@ -436,7 +436,7 @@ def test_uncertain_outcome_without_a_crash_passes(is_done: bool, exits: bool) ->
         provider.fail_next(TimeoutError, is_done=is_done)
         with journal.open(path) as j:
             for key in "ab":
-                while (record := j.record(key)) is None or record.phase == "intent":
+                while (record := j.get_effect(key)) is None or record.phase == "intent":
                     with contextlib.suppress(journal.EffectUnresolvedError):
                         j.effect(key, run=partial(provider.deliver, key), reconcile=lambda: None)
                 if exits and list(j.effects(phase="uncertain")):
@@ -451,7 +451,7 @@ def test_effect_that_is_never_retried_is_unsettled(only_crash: Callable[[int], N
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            if j.record(KEY) is None:
+            if j.get_effect(KEY) is None:
                 j.run_effect(KEY, lambda: provider.deliver(KEY))
 
     with pytest.raises(AssertionError, match=r"unsettled: .* not retried after a restart"):
@@ -750,7 +750,7 @@ def test_duplicate_after_an_apparently_complete_recovery_is_detected(only_crash:
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            record = j.record("mail")
+            record = j.get_effect("mail")
             if record and record.phase == "accepted" and not record.proof:
                 j.clear_effect("mail", reason="missing proof")
             run = partial(provider.deliver, "mail")

@@ -95,7 +95,7 @@ def serve(path: str, provider: FakeProvider, run: Action, reconcile: Action | No
     """Run one permanently failing effect, then try two others twice each. The first request times out."""
     provider.fail_next(TimeoutError, is_done=is_done)
     with journal.open(path, grace=0) as j:
-        if j.record("closed") is None:
+        if j.get_effect("closed") is None:
             with contextlib.suppress(journal.EffectFailedError):
                 j.effect("closed", run=reject, reconcile=lambda: None)
         for key in "aabb":

@@ -94,7 +94,7 @@ async def infer_when_awaited(a: AsyncJournal) -> None:
     assert_type(await a.step("plan-7", charge_async), Receipt)
     assert_type(await a.step("plan-7", charge), str)
     assert_type(await a.result("charge-7", returns=Receipt), Receipt)
-    assert_type(await a.record("plan-7"), EffectRecord | None)
+    assert_type(await a.get_effect("plan-7"), EffectRecord | None)
 
 
 class Voided(msgspec.Struct):

@@ -72,7 +72,7 @@ def fail_payout(payouts: Payouts, state: str) -> Committed:
 def answer_command(location: Path | str, key: journal.Key, answer: str) -> list[object]:
     """Return the command for the effect's current position."""
     with journal.open(location) as j:
-        record = j.record(key)
+        record = j.get_effect(key)
     assert record
     return ["resolve", location, json.dumps(key), *ANSWERS[answer], "--at", record.position, "--reason", "checked"]
 
@@ -161,7 +161,7 @@ def provision(j: journal.Journal) -> int:
 
     def intents(_event: Committed) -> Iterator[Intent]:
         yield Intent("create", create, idempotent=False, returns=Machine)
-        created = j.record("create")
+        created = j.get_effect("create")
         assert created
         yield Intent(("mail", Machine(**created.proof).id), dict, idempotent=False)
 

@@ -62,7 +62,7 @@ def test_golden_journal_is_readable(golden: Path) -> None:
         assert j.append("compacted", {"b": 2, "a": 1}, op_id="1").repeated
         assert [(each.epoch, each.data) for each in j.read("reset-é")] == [(2, "new")]
         with pytest.raises(journal.errors.EffectPrunedError):
-            j.record("pruned")
+            j.get_effect("pruned")
 
 
 def test_stored_digests_follow_the_shared_chain_function(path: Path, open_store: OpenStore) -> None:

@@ -308,7 +308,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
     assert j.effect("k", run=run) == Accepted("second", "run")
     late = j.history("k")[-1]
     assert (late.phase, late.reason, late.proof, late.attempt) == ("late", "accepted", "first", 1)
-    assert (j.record("k").proof, list(j.verify())) == ("second", [])
+    assert (j.get_effect("k").proof, list(j.verify())) == ("second", [])
     assert [owner.status for owner in other._store.list_owners()] == ["ended", "silent"]
     with pytest.raises(journal.errors.JournalClosedError, match="retired"):
         j.effect("new", run=unused())
@@ -465,7 +465,7 @@ def test_views_match_the_api(open_journal: Open, postgres_url: str) -> None:
     operations = sql(postgres_url, "SELECT position, stream, epoch, sequence, op_id, actor, data FROM operations")
     assert operations == [(1, "s\\000", 1, 1, "é" * 200, "ann", payload)]
     for view, count, items in (
-        ("effects", "attempts", [j.record(("k", 1)), j.record("open")]),
+        ("effects", "attempts", [j.get_effect(("k", 1)), j.get_effect("open")]),
         ("effect_events", "attempt", j.history(("k", 1)) + j.history("open")),
     ):
         names = ["position", "phase", count, "guarantee", "via", "proof", "reason", "error", "owner"]

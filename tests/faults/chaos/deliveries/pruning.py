@@ -66,7 +66,7 @@ def check(workspace: Workspace) -> list[bool]:
             if is_pruned:
                 assert deliveries == 1, number
             else:
-                record = j.record(("k", number))
+                record = j.get_effect(("k", number))
                 assert record is not None
                 assert deliveries == (record.phase == "accepted"), number
         assert j.head() >= head

@@ -385,7 +385,7 @@ class Client:
     def ledger_records(self, events: list[Committed]) -> dict[str, EffectRecord | None]:
         """Return the journal's record of each debit of the ledger."""
         keys = [key for event in events for key, action in ledger.effects_of(event).items() if action == DEBIT]
-        return {key: patiently(partial(self.journal.record, key)) for key in keys}
+        return {key: patiently(partial(self.journal.get_effect, key)) for key in keys}
 
     # The operator's turns
 

@@ -94,7 +94,7 @@ class Shop:
 
     def _fail_until_posted(self, event: Committed) -> None:
         """Fail until the ledger has reached the order's payout. Otherwise, the shop would win every race."""
-        posted = self._journal.record(ledger.key_of(event, ledger.POST))
+        posted = self._journal.get_effect(ledger.key_of(event, ledger.POST))
         if posted is None or posted.phase != "accepted":
             raise PassingError
 

@@ -107,7 +107,7 @@ def lmdb_of(j: Any) -> lmdb.Environment:
 def observe(workspace: Workspace, key: Key) -> None:
     """Record the committed state of an effect. Runs in a separate process."""
     with workspace.open(readonly=True, create=False) as j:
-        record = j.record(key)
+        record = j.get_effect(key)
         events = j.history(key)
     workspace.record_observation(
         Observation(

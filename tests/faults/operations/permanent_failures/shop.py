@@ -121,7 +121,7 @@ class Shop:
         event = self._journal.append(order, "placed", op_id="placed")
         settled = self._journal.recover(intents=self._intents, stream=order)
         if settled.stopped:
-            record = self._journal.record(event.effect_key("charge"))
+            record = self._journal.get_effect(event.effect_key("charge"))
             return "uncertain" if record and record.phase == "uncertain" else None
         has_failed = order in self._cancelled if self._route == "saga" else settled.failed_permanently
         return "failed" if has_failed else "accepted"

@@ -94,7 +94,7 @@ class Service:
         events = list(self.j.read("consume"))
         self.j.wait_for_cursor("orders", events[-1].position if events else 0, timeout=TIMEOUT_SECONDS)
         for event in events:  # A consumer does not return to an effect that was uncertain when it passed.
-            record = self.j.record(event.op_id)
+            record = self.j.get_effect(event.op_id)
             if record and record.phase in {"failed", "intent"}:
                 self._call(event.data.order)
 
@@ -139,7 +139,7 @@ class Service:
                 assert stop.reason != "conflict", stop
 
     def _is_uncertain(self, key: Key | None) -> bool:
-        record = None if key is None else self.j.record(key)
+        record = None if key is None else self.j.get_effect(key)
         return record is not None and record.phase == "uncertain"
 
     def _fulfilment(self, event: Committed[Placed]) -> Iterator[Intent]:

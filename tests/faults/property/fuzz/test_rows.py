@@ -51,7 +51,7 @@ def queries(j: Journal) -> Iterator[Callable[[], object]]:
         yield partial(j._store.last_operation, stream, 2**40)
         yield partial(j._store.get, [identity_key(stream, 1, "1")])
     for key in ("pruned", "open", "uncertain", "cleared", LONG_KEY, TUPLE_KEY):
-        yield from (partial(j.record, key), partial(j.history, key))
+        yield from (partial(j.get_effect, key), partial(j.history, key))
     yield from (partial(j._store.owner_status, int.from_bytes(row[1:])) for row in ROWS if row.startswith(OWNERS))
 
 

@@ -106,7 +106,7 @@ class Shop:
         self.is_confirmed = True
         status = Admin(self.j).status()
         self.is_held = status.held_streams > 0
-        is_unaccounted_for = self._has_succeeded and self.j.record(ORDER) is None
+        is_unaccounted_for = self._has_succeeded and self.j.get_effect(ORDER) is None
         if self.is_held or is_unaccounted_for:
             self.was_wrongly_green |= not status.needs_operator
 
@@ -128,7 +128,7 @@ class Shop:
         self.decisions += 1
         if self.is_refunded:  # `NotPerformed` would ship the order.
             return
-        record = self.j.record(ORDER)
+        record = self.j.get_effect(ORDER)
         assert record is not None
         is_shipped = self.provider.count_deliveries() > 0
         Admin(self.j).resolve(
@@ -145,7 +145,7 @@ class Shop:
         return any(self.j.read("orders"))
 
     def _note_success(self) -> None:
-        record = self.j.record(ORDER)
+        record = self.j.get_effect(ORDER)
         self._has_succeeded |= record is not None and record.phase == "accepted"
 
     def _request(self) -> bool:
@@ -172,7 +172,7 @@ class Shop:
 
     def _act_on_result(self) -> bool:
         """Refund the order if its shipment has failed permanently. Return whether the shipment has an outcome."""
-        record = self.j.record(ORDER)
+        record = self.j.get_effect(ORDER)
         if record is None:
             return False
         if record.reason == "permanent":
