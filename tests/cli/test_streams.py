@@ -26,14 +26,14 @@ def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_log_follows_one_stream(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    wait, arrivals = journal.Journal.wait, ["ann", "bob"]
+    wait, arrivals = journal.Journal._wait, ["ann", "bob"]
 
     def append_while_waiting(self: journal.Journal, after: int, timeout: float | None = None) -> int:
         if timeout is None:
             assert j.append(arrivals.pop(), 0, op_id="new").position == after + 1
         return wait(self, after, timeout)
 
-    monkeypatch.setattr(journal.Journal, "wait", append_while_waiting)
+    monkeypatch.setattr(journal.Journal, "_wait", append_while_waiting)
     monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)
     with journal.open(postgres_url) as j:
         j.append_all("ann", [("a", 1), ("b", 2)])

@@ -227,7 +227,7 @@ CALLS: dict[str, Callable[[AsyncJournal], Coroutine[Any, Any, Any]]] = {
     "prune_effects": lambda a: a.prune_effects(settled_before=2**63 - 1, keep=unused()),
     "recover": lambda a: a.recover(intents=lambda c: [Intent("new", run=unused())]),
     "save_cursor": lambda a: a.save_cursor("c", 1),
-    "wait": lambda a: a.wait(3),
+    "wait": lambda a: a._wait(3),
 }
 
 
@@ -646,7 +646,7 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 j.read,
                 j.streams,
                 j.head,
-                lambda: j.wait(0),
+                lambda: j._wait(0),
                 j.stats,
                 j.verify,
                 lambda: j.effect("k", run=unused(), reconcile=unused()),

@@ -96,7 +96,7 @@ def test_methods_raise_after_close(path: Path) -> None:
             lambda: a.step("k", unused()),
             lambda: a.get_effect("k"),
             lambda: a.recover(intents=unused()),
-            lambda: a.wait(0),
+            lambda: a._wait(0),
             a.stats,
             a.head,
         ]

@@ -52,7 +52,7 @@ def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callabl
 
 
 def test_wait_accepts_timedelta(j: Journal) -> None:
-    assert j.wait(0, timedelta(milliseconds=1)) == 0
+    assert j._wait(0, timedelta(milliseconds=1)) == 0
 
 
 def test_negative_timedelta_is_rejected(j: Journal) -> None:

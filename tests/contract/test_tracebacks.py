@@ -24,7 +24,7 @@ def functions(error: BaseException, *packages: str) -> list[str]:
         (lambda j: j.append("orders", 1, op_id="1", expected="7"), TypeError),
         (lambda j: j.sequence(""), ValueError),
         (lambda j: j.consume("", intents=unused()), ValueError),
-        (lambda j: j.wait(0, timeout="soon"), TypeError),
+        (lambda j: j.wait_for_cursor("mail", 0, timeout="soon"), TypeError),
     ],
 )
 def test_mistake_shows_the_method_and_the_line_that_raised(

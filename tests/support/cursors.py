@@ -48,6 +48,6 @@ def _check_recovery(j: Journal, cursor: int, unread: list[str]) -> None:
         return []
 
     for count in range(1, len(unread) + 1):
-        assert j.wait(cursor) > cursor
+        assert j._wait(cursor) > cursor
         cursor = j.recover(cursor, intents=intents, limit=1)
         assert seen == unread[:count]

@@ -35,7 +35,7 @@ def test_append_wakes_the_followers_of_its_journal_without_a_poll(j: Journal, mo
     monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", staticmethod(sleeping.update))
     of_chat = BackgroundCall(lambda: next(j.follow("chat", after=0)))
     of_all = BackgroundCall(lambda: next(j.follow(after=0)))
-    waiting = BackgroundCall(lambda: j.wait(0))
+    waiting = BackgroundCall(lambda: j._wait(0))
     wait_until(lambda: len(sleeping) == 3)
 
     new = j.append("chat", "hello", op_id="1")

@@ -110,7 +110,7 @@ def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
 def test_wait_drains(tmp_path: Path, after: int) -> None:
     with open_with_entries(tmp_path, ("a", 1)) as j:
         j.append("s", 0, op_id="direct")
-        assert j.wait(after, 0) == 2
+        assert j._wait(after, 0) == 2
 
 
 def test_drain_keeps_fields_that_its_type_lacks(tmp_path: Path) -> None:

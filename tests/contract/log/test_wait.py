@@ -1,4 +1,4 @@
-"""Tests for `wait`."""
+"""The wait for any record, on which `journal log --follow` is built."""
 
 from collections.abc import Callable
 from typing import Any
@@ -16,7 +16,7 @@ from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 def test_wait_returns_immediately_if_head_is_ahead(j: Journal) -> None:
     j.append_all("s", [("1", 1), ("2", 2)])
 
-    head = j.wait(1)
+    head = j._wait(1)
 
     assert head == 2
     assert isinstance(head, Cursor)
@@ -26,14 +26,14 @@ def test_wait_returns_immediately_if_head_is_ahead(j: Journal) -> None:
 def test_wait_returns_head_on_timeout(j: Journal, timeout: float) -> None:
     j.append("s", 1, op_id="1")
 
-    assert j.wait(1, timeout) == 1
-    assert j.wait(1, timeout=timeout) == 1
+    assert j._wait(1, timeout) == 1
+    assert j._wait(1, timeout=timeout) == 1
 
 
 @pytest.mark.parametrize("write", [lambda j: j.append("s", 2, op_id="2"), lambda j: accept(j, "k")])
 def test_wait_returns_after_next_commit(j: Journal, write: Callable[[Journal], Any]) -> None:
     j.append("s", 1, op_id="1")
-    waiting = BackgroundCall(lambda: j.wait(1))
+    waiting = BackgroundCall(lambda: j._wait(1))
     waiting.wait_until_blocked()
     assert not waiting.is_done
 
@@ -44,7 +44,7 @@ def test_wait_returns_after_next_commit(j: Journal, write: Callable[[Journal], A
 
 @pytest.mark.slow
 def test_wait_sees_what_another_process_commits(j: Journal, start_peer: Callable[..., Peer]) -> None:
-    waiting = BackgroundCall(lambda: j.wait(0, TIMEOUT_SECONDS))
+    waiting = BackgroundCall(lambda: j._wait(0, TIMEOUT_SECONDS))
     waiting.wait_until_blocked()
 
     start_peer("append", stream="s", op_ids=["1"]).expect("opened")
@@ -56,25 +56,25 @@ def test_readonly_handle_can_wait(open_journal: Callable[..., Journal]) -> None:
     open_journal().close()
     j = open_journal(readonly=True)
 
-    assert j.wait(0, 0) == 0
+    assert j._wait(0, 0) == 0
 
 
 @pytest.mark.parametrize("after", [-1, 1])
 def test_wait_rejects_out_of_range_cursor(j: Journal, after: int) -> None:
     with pytest.raises(InvalidCursorError):
-        j.wait(after)
+        j._wait(after)
 
 
 @pytest.mark.parametrize("timeout, error", [(-1, ValueError), (float("nan"), ValueError), ("1", TypeError)])
 @pytest.mark.invalid_input
 def test_wait_rejects_invalid_timeout(j: Journal, timeout: Any, error: type[Exception]) -> None:
     with pytest.raises(error, match="timeout"):
-        j.wait(0, timeout)
+        j._wait(0, timeout)
 
 
 def test_close_during_wait_raises_closed_error(open_journal: Callable[..., Journal]) -> None:
     j = open_journal()
-    waiting = BackgroundCall(lambda: j.wait(0))
+    waiting = BackgroundCall(lambda: j._wait(0))
     waiting.wait_until_blocked()
 
     j.close()

@@ -116,7 +116,7 @@ def test_backup_during_concurrent_writes_is_consistent(
     heads = []
     for number in range(5):
         heads.append(j.backup(tmp_path / f"{number}"))
-        j.wait(heads[-1])
+        j._wait(heads[-1])
     for peer in peers:
         peer.kill()
 

@@ -732,9 +732,9 @@ def test_wait_wakes_for_compaction_and_reset(j: Journal) -> None:
     fill(j)
 
     j.compact("s", 3)
-    assert j.wait(5, timeout=0) == 6
+    assert j._wait(5, timeout=0) == 6
     j.reset("s")
-    assert j.wait(6, timeout=0) == 7
+    assert j._wait(6, timeout=0) == 7
 
 
 # Logging and concurrency

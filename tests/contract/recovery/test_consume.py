@@ -196,7 +196,7 @@ def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
 
     j.step("unrelated", int)
     before = j.stats().commits
-    j.wait(j.head(), timeout=0.3)
+    j._wait(j.head(), timeout=0.3)
     assert j.stats().commits == before
 
     for number in range(20):

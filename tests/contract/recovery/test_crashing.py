@@ -154,7 +154,7 @@ def test_suspect_waits_for_the_events_before_it(reports: Reports) -> None:
     reports.j.save_cursor("exports", 0, stream="reports")
 
     def export_slowly() -> None:
-        reports.j.wait(reports.j.head(), timeout=0.05)
+        reports.j._wait(reports.j.head(), timeout=0.05)
         reports.done.append("appendix")
 
     def note_start() -> list[Intent]:

@@ -147,7 +147,7 @@ def test_no_event_overtakes_one_whose_order_is_unknown(bank: Bank) -> None:
 
     def intents(event: Committed) -> Iterator[Intent]:
         if event.op_id == "bob charge":
-            bank.j.wait(head, timeout=0.05)  # The refund's intent would end this wait.
+            bank.j._wait(head, timeout=0.05)  # The refund's intent would end this wait.
         yield from bank.intents(event)
 
     with pytest.raises(KeyError):

@@ -275,7 +275,7 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
         monkeypatch.setattr(OwnedCursor, "replace_row", save := Stub(Boom()))
         first.open()
         wait_until(lambda: halts)
-        bank.j.wait(bank.j.head(), timeout=0.02)
+        bank.j._wait(bank.j.head(), timeout=0.02)
         assert bank.log.named("consumer_failed") == []
         slow.open()
         wait_until(lambda: bank.log.named("consumer_failed"))

@@ -49,7 +49,7 @@ CASES: dict[str, dict[str, tuple[Call, Call]]] = {
         "read": (append, lambda j, name: list(j.read(name))),
         "cursor": (lambda j, name: j.save_cursor(name, 1), Journal.cursor),
         "head": (append, lambda j, _: j.head()),
-        "wait": (append, lambda j, _: j.wait(0)),
+        "wait": (append, lambda j, _: j._wait(0)),
         "log": (append, lambda j, _: list(j.log())),
         "load": (append, lambda j, name: j.load(name).state.n),
         "sequence": (append, Journal.sequence),

@@ -13,8 +13,8 @@ def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
     async def call_during_an_outage(j: journal.AsyncJournal) -> None:
         with proxy.refusing():
             results = await asyncio.gather(
-                j.wait(0, timeout=0),
-                asyncio.to_thread(j.sync.wait, 0, timeout=0),
+                j._wait(0, timeout=0),
+                asyncio.to_thread(j.sync._wait, 0, timeout=0),
                 asyncio.wait_for(j.append("s", 1, op_id="abandoned"), 0.5),
                 j.wait_for_cursor("view", 0, timeout=0),
                 asyncio.to_thread(j.sync.wait_for_cursor, "view", 0, timeout=0),

@@ -64,7 +64,6 @@ METHODS = {
     "unfinished",
     "vacuum",
     "verify",
-    "wait",
 }
 MODULES = (
     journal,

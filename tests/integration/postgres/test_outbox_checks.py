@@ -75,7 +75,7 @@ def test_reader_leaves_events_to_the_service(
 ) -> None:
     done = [0]
     read: Any = {
-        "wait": lambda j: j.wait(0),
+        "wait": lambda j: j._wait(0),
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
         "recover": lambda j: j.recover(intents=lambda _: []),
         "consume": lambda j: j.consume("c", intents=lambda _: [], start="beginning"),
@@ -134,7 +134,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         pass
     with journal.open(postgres_url, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
-        assert j.wait(0, 0) == 0
+        assert j._wait(0, 0) == 0
         assert not Admin(j).status().needs_operator
         now += 300 * 10**9
         status = Admin(j).status()
@@ -147,7 +147,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
 
         assert j.drain(replace_checks=True) == 1
         enqueue(j, postgres_server, -2)
-        assert j.wait(1, 0) == 2
+        assert j._wait(1, 0) == 2
         assert not Admin(j).status().needs_operator
 
 
