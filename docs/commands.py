@@ -38,8 +38,8 @@ def renew(text: str) -> str:
 
 
 def shared_items() -> list[str]:
-    """Return the list items of the options that are described once. `journal skip` has all of them."""
-    return [item(parameter) for parameter in COMMANDS["skip"].params if parameter.opts[0] in _SHARED_OPTIONS]
+    """Return the list items of the options that are described once. `journal dismiss` has all of them."""
+    return [item(parameter) for parameter in COMMANDS["dismiss"].params if parameter.opts[0] in _SHARED_OPTIONS]
 
 
 def render(name: str) -> str:

@@ -52,7 +52,7 @@ class Sender:
 
     def forget(self) -> int:
         """Delete the old events, and return their number."""
-        return self.j.forget_events("hooks/", older_than=PERIOD, with_streams=True, past_refusals=True).events
+        return self.j.forget_events("hooks/", older_than=PERIOD, with_streams=True, past_failures=True).events
 
     def run_days(self, days: int, daily: int) -> int:
         """Run the service, and return the bytes in use."""

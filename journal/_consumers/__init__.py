@@ -16,6 +16,6 @@ Each folder imports only from those below it:
 
     concurrent  the consumer whose failures block only their own streams
     events      reads events, and calls the effect protocol
-    repairs     what skip, retry, dismiss, move and resolve store
+    repairs     what park, retry, dismiss, move and resolve store
     progress    what is saved about a cursor, and which call may write it
 """

@@ -180,10 +180,10 @@ class _Recovery(EffectRounds):
         self._sleep_left -= seconds
         return True
 
-    def _retry_skipped(self, position: int, due: ActionRow) -> Steps[Stop | Restart | None]:
+    def _retry_parked(self, position: int, due: ActionRow) -> Steps[Stop | Restart | None]:
         yield from Read(self._check_no_new_action)
         is_named = yield from self._cursor.begin_retry()
-        ending = yield from super()._retry_skipped(position, due)
+        ending = yield from super()._retry_parked(position, due)
         if is_named and ending is not RESTART:
             yield from self._cursor.leave_retry()
         return ending

@@ -1,4 +1,4 @@
-"""The rounds of a single worker and of a named `recover`. Each retries skipped events, and walks the unread ones."""
+"""The rounds of a single worker and of a named `recover`. Each retries parked events, and walks the unread ones."""
 
 from __future__ import annotations
 
@@ -95,28 +95,28 @@ class EffectRounds:
             return stop
         cursor.begin_round()
         while True:
-            # A walk ends before a skipped event, which may be unreadable or end the process.
-            skip = self.actions.next_skip(cursor.position)
-            through = sys.maxsize if skip is None else skip - 1
-            settled, _ = yield from self._walk(cursor.position, through, self._options, next_skip=skip)
+            # A walk ends before a parked event, which may be unreadable or end the process.
+            park = self.actions.next_parked(cursor.position)
+            through = sys.maxsize if park is None else park - 1
+            settled, _ = yield from self._walk(cursor.position, through, self._options, next_parked=park)
             cursor.position = int(settled)
-            if cursor.position != skip:
+            if cursor.position != park:
                 yield from self._pass_settled(through)
                 return settled.stopped
-            if skip in self._retries():  # It is due now, so the next round begins with it.
+            if park in self._retries():  # It is due now, so the next round begins with it.
                 yield from cursor.save()
                 return RESTART
 
     def has_retries(self) -> bool:
-        """Return whether any skipped event can run, or may block others."""
+        """Return whether any parked event can run, or may block others."""
         return bool(self._retries())
 
     def _may_have_followers(self) -> bool:
-        """Return whether a consumer with several workers may be keeping later events behind a skipped event's retry."""
+        """Return whether a consumer with several workers may be keeping later events behind a parked event's retry."""
         return self._cursor.row.read_through is not None
 
     def _retries(self) -> frozenset[int]:
-        """Return the skipped events that can run or block others. A failed retry usually blocks only other retries."""
+        """Return the parked events that can run or block others. A failed retry usually blocks only other retries."""
         index = self.actions.index
         return index.queued | index.failed if index.queued or self._may_have_followers() else frozenset()
 
@@ -132,7 +132,7 @@ class EffectRounds:
         position, last = found
         if last.action != "retry":
             return resolutions.blocking_stop(last) if self._may_have_followers() else None
-        ending = yield from self._retry_skipped(position, last)
+        ending = yield from self._retry_parked(position, last)
         if ending is None and self._options.must_stop():
             return Stop(position, last.stream or "", last.op_id or "", None, "timeout")
         return ending
@@ -171,7 +171,7 @@ class EffectRounds:
         options: WalkOptions[Committed],
         *,
         is_retry: bool = False,
-        next_skip: int | None = None,
+        next_parked: int | None = None,
     ) -> Steps[tuple[Settled, WalkPositions]]:
         """Settle the events between two positions as `recover` does, but in this consumer's name."""
         ctx, cursor, fence = self._ctx, self._cursor, self.actions.fence
@@ -182,13 +182,13 @@ class EffectRounds:
             source = RoundSource(ctx, self._hooks, options, unfinished, cursor=cursor, fence=fence)
         start = yield from source.seek(after, through)
         settled = yield from Walker(source, start, with_cursor(options, cursor), always_reports=True).walk()
-        result = yield from source.finish(settled, next_skip)
+        result = yield from source.finish(settled, next_parked)
         for name in OUTCOMES:
             self._counts[name] += getattr(settled, name)
         return result, source.describe(settled)
 
-    def _retry_skipped(self, position: int, due: ActionRow) -> Steps[Stop | Restart | None]:
-        """Make one attempt at a skipped event. Return `RESTART` if its result was stored, so that it left the queue."""
+    def _retry_parked(self, position: int, due: ActionRow) -> Steps[Stop | Restart | None]:
+        """Make one attempt at a parked event. Return `RESTART` if its result was stored, so that it left the queue."""
         name, restored_at = self._cursor.name, self._ctx.store.restored_at
         has_run, stop = False, None
         if self._cursor.row.crashes < RETRY_CRASHES_MAX:
@@ -236,7 +236,7 @@ class EffectRounds:
         except Exception as error:
             if is_outage(self._ctx, error):
                 raise
-            # A skipped event must not stop the consumer again.
+            # A parked event must not stop the consumer again.
             text = error_text(error, self._ctx.redact)
             yield Log(
                 "warning", "consumer_failed", {"consumer": self._cursor.name, "position": position, "error": text}

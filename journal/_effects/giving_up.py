@@ -21,7 +21,7 @@ from journal._support.sizes import TEXT_CHARS_MAX
 from journal.errors import EffectConflictError
 
 _GAVE_UP_BEFORE_RESTORE: Final = (
-    "the old logs show that it gave up, and its key doesn't tell whether that was for this event. If it was, skip this "
+    "the old logs show that it gave up, and its key doesn't tell whether that was for this event. If it was, park this "
     "event, and finish any compensation by hand. Otherwise, give this event's effect a key of its own"
 )
 

@@ -312,7 +312,7 @@ def is_found(entry: records.StoredEffectEvent) -> bool:
     return entry.phase is records.UNCERTAIN and bool(entry.proof)
 
 
-def is_found_after_refusal(entry: records.StoredEffectEvent) -> bool:
+def is_found_after_failure(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect's lookup has found a result that may be a success or the request that failed."""
     return is_found(entry) and _is_contradicted(entry)
 

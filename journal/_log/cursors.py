@@ -22,7 +22,7 @@ from recovery import Settled
 RECOVER_KIND: Final = "recover"
 """The kind of a cursor that calls of `recover` advance, and no loop."""
 EFFECT_KINDS: Final = ("consume", RECOVER_KIND)
-"""The kinds of cursors whose events an operator can skip."""
+"""The kinds of cursors whose events an operator can park."""
 READ_MODEL_KIND: Final = "read_model"
 """The kind of a cursor whose checkpoint the library itself keeps, as it does for `sql.ReadModel`."""
 READ_MODEL_KINDS: Final = ("project", READ_MODEL_KIND)

@@ -12,6 +12,7 @@ from journal import _storage
 from journal._audit.log_reader import Line
 from journal._consumers.repairs.cursor_actions import read_actions
 from journal._effects.steps import command_event_id
+from journal._format import records
 from journal._format.records import LostRow, is_erased
 from journal._format.tables import RELEASED_WORK
 from journal._log import cursors, outbox
@@ -115,7 +116,9 @@ class LossFinder:
         action, consumer = line.text("action"), line.text("consumer")
         loss = msgspec.structs.replace(_loss(line, action), consumer=consumer, action_at=line.integer("action_at"))
         match action:
-            case "skip" | "dismiss" | "retry" if loss.name:  # Without a stream, a retry has only ended a delay.
+            case records.PARK_ACTION | "dismiss" | "retry" if (
+                loss.name
+            ):  # Without a stream, a retry has only ended a delay.
                 return loss if self._is_action_lost(loss) else None
             case "move" | "delete":
                 loss = _on_consumer(loss)

@@ -70,14 +70,14 @@ def describe_unread(saved: SavedCursor, position: int) -> str:
         f"saved cursor {saved.name!r} has not reached position {position}. Let its reader catch up. "
         "If it is a failing read model, deploy a fix for the error that `journal status` shows. "
         "If the cursor is unused, delete it, which skips the effects of all its unread events. "
-        "If you don't need this stream's waiting events, dismiss them with `journal skip --stream --dismiss`"
+        "If you don't need this stream's waiting events, dismiss them with `journal dismiss --stream`"
     )
 
 
-def describe_skip(saved: SavedCursor, position: int) -> str:
-    """Return the reason why a consumer keeps the skipped event at `position` from being removed."""
+def describe_parked(saved: SavedCursor, position: int) -> str:
+    """Return the reason why a consumer keeps the parked event at `position` from being removed."""
     return (
-        f"consumer {saved.name!r} has yet to retry the skipped event at position {position}. "
+        f"consumer {saved.name!r} has yet to retry the parked event at position {position}. "
         "Retry or dismiss it as `journal status` shows"
     )
 

@@ -73,7 +73,7 @@ def erase_effect(ctx: Context, key: Any) -> Steps[int]:
         state = ledger.read_effect(plan.reader, encoded_key)
         is_retryable = state and dependents.is_left_to_cursor(state.record) and not ledger.is_final(state.record)
         if state and is_retryable and holds_event(plan.reader, state.record):
-            raise EffectConflictError(key, "its consumer is still retrying it. Let it finish, or skip its event")
+            raise EffectConflictError(key, "its consumer is still retrying it. Let it finish, or park its event")
 
     count = yield from _apply(_Plan(ctx), build)
     yield Decision(partial(deferred.erase_errors, ctx.now()))
@@ -236,7 +236,7 @@ class _Plan:
             if position in self._queued_retries(saved.name):
                 reason = (
                     f"consumer {saved.name!r} has a resend or retry of the event at position {position} in its queue. "
-                    "Let it run, or dismiss it with `journal skip --dismiss`"
+                    "Let it run, or dismiss it with `journal dismiss`"
                 )
                 raise InvalidCompactionError(stream, reason, saved.name)
 

@@ -55,7 +55,7 @@ def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requ
 
 
 def slowest_cursor(reader: _storage.Reader) -> tuple[int, str]:
-    """Return the position before the first event that a saved cursor has not read or has skipped, and its name.
+    """Return the position before the first event that a saved cursor has not read or has parked, and its name.
 
     Any later record may be a result that the remaining effects of that event need. If there is no such event, return
     the head and "".
@@ -65,14 +65,14 @@ def slowest_cursor(reader: _storage.Reader) -> tuple[int, str]:
 
 
 def handled_by_each_cursor(reader: _storage.Reader, cursors: list[SavedCursor], head: int) -> Iterator[tuple[int, str]]:
-    """Yield the position before each cursor's first unread event and before each skipped one, with its name."""
+    """Yield the position before each cursor's first unread event and before each parked one, with its name."""
     for saved in cursors:
         yield lag.handled_through(reader, saved.stream, saved.cursor, head), saved.name
-        # Read the actions after the cursor. Otherwise an operator could skip an event between
+        # Read the actions after the cursor. Otherwise an operator could park an event between
         # the two reads, and its consumer could move on. The event would count as neither unread
-        # nor skipped, and we would prune results that it needs when it is retried.
-        skipped = cursor_actions.read_skipped(reader, cursor_actions.read_actions(reader, saved.name))
-        yield from ((position - 1, saved.name) for position in skipped)
+        # nor parked, and we would prune results that it needs when it is retried.
+        parked = cursor_actions.read_parked(reader, cursor_actions.read_actions(reader, saved.name))
+        yield from ((position - 1, saved.name) for position in parked)
 
 
 def _may_prune(row: _Prunable, keep: Any) -> requests.Steps[bool]:

@@ -457,7 +457,7 @@ def test_option_without_its_value_does_not_swallow_the_next_option(path: Path, o
     ],
 )
 def test_option_does_not_swallow_one_that_is_unknown_or_has_a_value(path: Path, option: str) -> None:
-    found = run("skip", path, "payouts", "--all", "--dismiss", "--reason", option)
+    found = run("dismiss", path, "payouts", "--all", "--reason", option)
 
     assert found.exit_code == 2
     assert f"--reason needs a value before {option}" in found.stderr

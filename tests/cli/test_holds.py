@@ -53,12 +53,12 @@ def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name:
     live.recover(name, intents=paying(paid), start="end")
     live.backup("copy")
     lost = live.append(name, 1, op_id="1")
-    Admin(live).skip_event(name, lost.position, force=True, **SIGNED)
+    Admin(live).park_event(name, lost.position, force=True, **SIGNED)
     Admin(live).dismiss_event(name, lost.position, **SIGNED)
     with confirmed() as j:
         j.append(name, 1, op_id="1")
 
-    assert run_printed_commands() == ["skip", "skip", "store", "store"]
+    assert run_printed_commands() == ["park", "dismiss", "store", "store"]
 
     with journal.open("copy") as j:
         assert j.recover(name, intents=paying(paid)).stopped is None
@@ -85,19 +85,19 @@ def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Jo
     assert "secret" not in run("log", "copy", "--json").stdout
 
 
-def test_skip_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
+def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
     live.recover("pay", intents=lambda _: [], start="end")
     event = live.append("bob", 1, op_id="1")
-    Admin(live).skip_event("pay", event.position, force=True, **SIGNED)
+    Admin(live).park_event("pay", event.position, force=True, **SIGNED)
     live.backup("copy")
     Admin(live).dismiss_event("pay", event.position, **SIGNED)
     with confirmed():
         pass
 
-    assert run(*printed_command(run("status", "copy").stdout, "skip")).exit_code == 0
+    assert run(*printed_command(run("status", "copy").stdout, "park")).exit_code == 0
 
     assert run_printed_commands() == ["store", "store"]
-    assert run_json("status", "copy")[0]["cursors"][0]["skipped"] == []
+    assert run_json("status", "copy")[0]["cursors"][0]["parked"] == []
 
 
 def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
@@ -188,7 +188,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
     section = run("status", "copy").stdout.split("Consumer 'stock'")[1]
 
     assert ("even those of other streams" in section) == (concurrency == 1)
-    assert "journal skip" not in section
+    assert "journal park" not in section
     assert run(*printed_command(section, "store release")).exit_code == 0
     assert run_json("status", "copy")[0]["held_streams"] == 0
 

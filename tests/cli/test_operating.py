@@ -83,7 +83,7 @@ def test_resolution_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
     accept_all = f"resolve --all --group {only_group(invoices)} --accepted null --reason r"
     assert "resolved 2 effects" in command(accept_all, 1).stdout
     (left,) = invoices.admin.attention()
-    assert invoices.admin.resolve_all([left.record.position], Accepted("m"), **BY).skipped == 1
+    assert invoices.admin.resolve_all([left.record.position], Accepted("m"), **BY).unchanged == 1
     with pytest.raises(EffectConflictError, match="sent again"):
         invoices.admin.resolve(left.record.key, Accepted("m"), **BY)
 
@@ -157,10 +157,10 @@ def test_resolve_never_offers_what_would_be_refused(invoices: Invoices, command:
     with pytest.raises(EffectUnresolvedError):  # No consumer could resend this one.
         invoices.j.effect(("mail", "a"), run=Stub(TimeoutError()), grace=0)
 
-    asked = command("resolve --reason checked", answers="no\nskip\nno\n").stderr
+    asked = command("resolve --reason checked", answers="no\nlater\nno\n").stderr
 
-    assert asked.count("(yes, unknown, skip)") == 2
-    assert asked.count("(yes, no, unknown, skip)") == 1
+    assert asked.count("(yes, unknown, later)") == 2
+    assert asked.count("(yes, no, unknown, later)") == 1
     assert "Resend it?" not in asked
 
 

@@ -54,7 +54,7 @@ def test_bulk_resolution_skips_a_result_that_was_found_after_a_permanent_failure
         result = shop.command("resolve", tmp_path, "--all", "--group", effect.group, "--as-found", "--reason", "r")
         applied = shop.admin.resolve_all([effect.record.position], "as-found", actor="ann", reason="r")
 
-        assert (result.exit_code, applied) == (1, Applied(changed=0, skipped=1))
+        assert (result.exit_code, applied) == (1, Applied(changed=0, unchanged=1))
         assert "resolved on its own" in result.stderr
         assert shop.admin.attention() == [effect]
 

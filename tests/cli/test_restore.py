@@ -315,25 +315,25 @@ def test_list_of_files_after_log_instead_of_logs_confirms_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_dry_run_lists_only_the_skips_that_were_lost(live: Journal) -> None:
+def test_dry_run_lists_only_the_parks_that_were_lost(live: Journal) -> None:
     live.append_all("orders", [("1", 1), ("2", 2)])
 
     def derive(_: object) -> list[journal.Intent]:
         raise OSError
 
-    def skip_when_stuck(position: int) -> None:
+    def park_when_stuck(position: int) -> None:
         wait_until(lambda: any(cursor.error for cursor in Admin(live).status().cursors))
-        Admin(live).skip_event("mailer", position, **SIGNED)
+        Admin(live).park_event("mailer", position, **SIGNED)
 
     with ThreadPoolExecutor() as pool, contextlib.closing(live):
         pool.submit(live.consume, "mailer", intents=derive, start="beginning")
-        skip_when_stuck(1)
+        park_when_stuck(1)
         live.backup("copy")
-        skip_when_stuck(2)
+        park_when_stuck(2)
         Admin(live).dismiss_event("mailer", 1, **SIGNED)
 
     lost = sorted(losses("consumer", "op_id"))
-    assert lost == [("dismiss", "mailer", "1"), ("skip", "mailer", "2")]
+    assert lost == [("dismiss", "mailer", "1"), ("park", "mailer", "2")]
 
 
 def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:

@@ -100,7 +100,7 @@ class Tenants:
 
     def catch_up(self) -> None:
         self.j.wait_for_cursor("hooks", self.j.head(), timeout=60)
-        wait_until(lambda: all(each.action != "retry" for each in self.status().skipped))
+        wait_until(lambda: all(each.action != "retry" for each in self.status().parked))
 
     def check_flowing(self) -> None:
         """Check that a healthy tenant's new event is sent."""

@@ -55,7 +55,7 @@ from recovery.workers import Workers
 
 
 class RunningEvent(msgspec.Struct, frozen=True):
-    """An event in its turn. If it was skipped, `resend` is the action that asks for this attempt."""
+    """An event in its turn. If it was parked, `resend` is the action that asks for this attempt."""
 
     turn: Turn[ConsumerWork]
     work: ConsumerWork
@@ -292,7 +292,7 @@ class Coordinator:
         if new:  # Any action resets the count of crashes.
             self._saver.crashes = 0
 
-        # These events were skipped, retried or dismissed, or their resend has ended.
+        # These events were parked, retried or dismissed, or their resend has ended.
         positions = [each.position for each in new if each.position]
         yield from self._feed.add_retries(positions)
         if any(each.action == "retry" and not each.position for each in new):

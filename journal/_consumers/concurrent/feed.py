@@ -49,7 +49,7 @@ class Feed:
         self._actions = actions
         self._page: deque[ConsumerWork] = deque()
         self._has_added_all = True  # of the last search
-        self._next_skip: int | None = None  # the event before which that search has ended
+        self._next_parked: int | None = None  # the event before which that search has ended
         self._search_at = 0.0
         self._error: Exception | None = None
 
@@ -98,7 +98,7 @@ class Feed:
                 scheduler.add_deferred(work.committed.position, key)
 
     def add_retries(self, positions: Iterable[int]) -> Steps[None]:
-        """Call `add_again` for each of these skipped events whose retry is queued or blocks its group."""
+        """Call `add_again` for each of these parked events whose retry is queued or blocks its group."""
         index = self._actions.index
         if candidates := [each for each in positions if each in index.queued or each in index.failed]:
             retries = yield from Read(lambda store: dict(self._actions.read_retries(candidates, store)), is_long=True)
@@ -129,9 +129,9 @@ class Feed:
 
     def _read_page(self) -> Steps[None]:
         if self._has_added_all:
-            # A search ends before a skipped event, which may be unreadable or end the process.
-            self._next_skip = self._actions.next_skip(self._source.position)
-            through = sys.maxsize if self._next_skip is None else self._next_skip - 1
+            # A search ends before a parked event, which may be unreadable or end the process.
+            self._next_parked = self._actions.next_parked(self._source.position)
+            through = sys.maxsize if self._next_parked is None else self._next_parked - 1
             yield from self._source.seek_again(through, self._cursor.check_unchanged)
             self._cursor.check_no_failover()
             # Avoid a lost wakeup by updating these only after the search has succeeded. If an operator has changed the
@@ -149,15 +149,15 @@ class Feed:
             self._search_after(error.position)
 
     def _end_search(self) -> Steps[bool]:
-        """Go past the records after the last event, and any skipped event after them. Return whether to go on."""
+        """Go past the records after the last event, and any parked event after them. Return whether to go on."""
         self._has_added_all = True
-        reached = next_cursor(self._source.describe(Settled(self._source.last_read)), self._next_skip)
+        reached = next_cursor(self._source.describe(Settled(self._source.last_read)), self._next_parked)
         has_moved = reached > self._scheduler.last_added
         self._scheduler.pass_over(reached)
-        if reached == self._next_skip:
+        if reached == self._next_parked:
             self._search_after(reached)
             yield from self.add_retries([reached])
-        # If the search ended early, for example at a skipped event, unread events may lie before the head. A watch only
+        # If the search ended early, for example at a parked event, unread events may lie before the head. A watch only
         # wakes for later commits, so report progress to keep the coordinator from sleeping on them.
         is_cut_short = self._search_at == 0
         return has_moved or is_cut_short

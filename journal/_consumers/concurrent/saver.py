@@ -60,7 +60,7 @@ class Saver:
         self._is_urgent = True
 
     def add_result(self, position: int, result: ActionRow) -> None:
-        """Save how the retry of a skipped event has ended."""
+        """Save how the retry of a parked event has ended."""
         self._results[position] = result
         self.hurry()
 
@@ -105,7 +105,7 @@ class Saver:
             return True
         if self._cursor.row.failure is not None and self._has_progressed():
             # A retry has made progress, but `journal status` shows the old failure until we save. An operator who saw
-            # it in the meantime could skip an event that has already run.
+            # it in the meantime could park an event that has already run.
             return True
         return self._ctx.monotonic() >= self._saved_at + SAVE_SECONDS and self.has_changes()
 

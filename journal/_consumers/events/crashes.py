@@ -1,4 +1,4 @@
-"""Finds the event that keeps ending a consumer's processes, so that an operator can skip it.
+"""Finds the event that keeps ending a consumer's processes, so that an operator can park it.
 
 A process that dies cannot save a failure, but its effect's records show the death. A consumer runs a *suspect* event
 alone, so that no other effect is interrupted with it again. A suspicion never decides whether an effect runs.

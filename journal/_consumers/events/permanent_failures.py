@@ -25,11 +25,11 @@ _CAN_BE_RESENT: Final = (
 )
 _CANNOT_COMPENSATE: Final = (
     "an on_permanent_failure needs it, but it has already failed permanently for another caller. "
-    "Finish the compensation by hand and skip this event, or change the handler"
+    "Finish the compensation by hand and park this event, or change the handler"
 )
 _GAVE_UP_FOR_OTHER: Final = (
     "it gave up for another event, whose reasons may not apply to this one. "
-    "Give this event's effect a key of its own, or skip this event"
+    "Give this event's effect a key of its own, or park this event"
 )
 
 

@@ -140,9 +140,9 @@ class JournalSource:
             backup_head=None if self._restore is None else self._restore.head,
         )
 
-    def finish(self, settled: Settled, next_skip: int | None = None) -> requests.Steps[Settled]:
+    def finish(self, settled: Settled, next_parked: int | None = None) -> requests.Steps[Settled]:
         """Log the walker's result, and return it with the cursor from which the next walk should start."""
-        cursor = next_cursor(self.describe(settled), next_skip)
+        cursor = next_cursor(self.describe(settled), next_parked)
         stop = settled.stopped
         if stop is not None:
             stop = masked(self._ctx, failures.with_retry_after(self._ctx, stop))

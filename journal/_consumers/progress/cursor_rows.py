@@ -90,7 +90,7 @@ class CursorView(ABC):
         self.position = position
         self.adopt_early_save()
         # Clear a stored failure as soon as a retry gets past it. Until we save, `journal status` still shows the
-        # failure, and an operator could skip an event that has already run.
+        # failure, and an operator could park an event that has already run.
         if self.row.failure or self._ctx.monotonic() >= self._save_at:
             yield from self.save()
             self._save_at = self._ctx.monotonic() + SAVE_SECONDS

@@ -71,7 +71,7 @@ def read_failure(reader: _storage.Reader, name: str, row: CursorRow, position: i
 
 
 def has_passed(reader: _storage.Reader, name: str, row: CursorRow, position: int) -> bool:
-    """Return whether a consumer has settled or skipped an event, and so will not read it again by itself."""
+    """Return whether a consumer has settled or parked an event, and so will not read it again by itself."""
     return not unpassed(reader, name, row, [position])
 
 

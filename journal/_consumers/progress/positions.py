@@ -1,6 +1,6 @@
 """Decides where a cursor goes after a walk.
 
-A cursor promises that every event up to it has settled, or was skipped by an operator. So it is always safe on the last
+A cursor promises that every event up to it has settled, or was parked by an operator. So it is always safe on the last
 event of the prefix that has settled, which is the position that a running walk saves. Only `next_cursor` moves it
 further. That function does not ask why a walk has ended, so a new reason for ending early cannot lose an event.
 """
@@ -37,11 +37,11 @@ class WalkPositions(msgspec.Struct, frozen=True, kw_only=True):
         return self.read_through
 
 
-def next_cursor(walk: WalkPositions, next_skip: int | None = None) -> int:
-    """Return the cursor from which the next walk should start. `next_skip` is the next skipped event, if any."""
+def next_cursor(walk: WalkPositions, next_parked: int | None = None) -> int:
+    """Return the cursor from which the next walk should start. `next_parked` is the next parked event, if any."""
     furthest = walk.settled_through
-    if next_skip == furthest + 1:
-        return next_skip
+    if next_parked == furthest + 1:
+        return next_parked
 
     # Every position up to `furthest` is correct. A later one saves reading the same records again, but a restore is
     # more likely to lose it.

@@ -2,7 +2,7 @@
 
 The actions themselves are in `journal._operator.actions`. These modules do no I/O of their own:
 
-    cursor_actions  the numbered rows of skip, retry, dismiss and move, in the table `CURSOR_ACTIONS`
+    cursor_actions  the numbered rows of park, retry, dismiss and move, in the table `CURSOR_ACTIONS`
     known_actions   a running consumer's view of those rows
-    resolutions     wakes a consumer, or lists its event as skipped, when one of its effects is resolved
+    resolutions     wakes a consumer, or lists its event as parked, when one of its effects is resolved
 """

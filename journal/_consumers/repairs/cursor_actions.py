@@ -1,11 +1,11 @@
 """The numbered actions on a cursor.
 
-The actions are the cursor's audit trail, its list of skipped events and its *fence*. An operator may skip an event
+The actions are the cursor's audit trail, its list of parked events and its *fence*. An operator may park an event
 after a consumer has read it, but before its effect starts. To keep that effect from running, the consumer's intent only
 commits while the next action number is unused. That is why the rows are never deleted, even with their cursor.
 
-An event's last action gives its state. After "skip", "retry" or "failed" it is *skipped*: it is listed, and cannot be
-compacted. After "dismiss" it is neither. A walk passes it in all four cases, so that only a retry runs it.
+An event's last action gives its state. After `PARK_ACTION`, "retry" or "failed" it is *parked*: it is listed, and
+cannot be compacted. After "dismiss" it is neither. A walk passes it in all four cases, so that only a retry runs it.
 
 A "pause" applies to the whole cursor. It trips the fence of the running events, and no others start until a "resume".
 """
@@ -26,7 +26,7 @@ from journal._core.requests import Context, Log, Steps
 from journal._core.rows import get_all
 from journal._effects import ledger
 from journal._format.packing import name_key
-from journal._format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent
+from journal._format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent, shown_action
 from journal._format.tables import CURSOR_ACTIONS
 from journal._log import cursors
 from journal._log.cursors import cursor_key, next_revision, read_row
@@ -46,11 +46,11 @@ _LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """What a status lists for one revision of a cursor: the newest actions, and the last one of each skipped event."""
+    """What a status lists for one revision of a cursor: the newest actions, and the last one of each parked event."""
 
     revision: int
     actions: tuple[CursorAction, ...]
-    skipped: list[ActionRow]
+    parked: list[ActionRow]
 
 
 class ActionIndex(msgspec.Struct, frozen=True):
@@ -59,8 +59,8 @@ class ActionIndex(msgspec.Struct, frozen=True):
     Attributes:
         newest: The last of these actions.
         numbers: The number of each event's last action, by the event's position.
-        passed: The positions of the skipped and dismissed events. Some may have been deleted or erased since.
-        skipped: Those of them that were not dismissed.
+        passed: The positions of the parked and dismissed events. Some may have been deleted or erased since.
+        parked: Those of them that were not dismissed.
         queued: Those whose retry is queued.
         failed: Those whose retry has failed. A round removes the ones that don't block other retries.
         pause: The action that has paused the cursor, unless it was resumed since.
@@ -71,7 +71,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
     newest: ActionRow | None = None
     numbers: dict[int, int] = {}
     passed: frozenset[int] = frozenset()
-    skipped: frozenset[int] = frozenset()
+    parked: frozenset[int] = frozenset()
     queued: frozenset[int] = frozenset()
     failed: frozenset[int] = frozenset()
     pause: ActionRow | None = None
@@ -122,8 +122,8 @@ def read_listing(reader: _storage.Reader, name: str, revision: int, indexes: Ind
     listing = index.listing
     if listing is None or listing.revision != revision:
         actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
-        skipped = read_lasts(reader, name, index.skipped, index)
-        listing = Listing(revision, tuple(map(action_of, actions)), list(skipped.values()))
+        parked = read_lasts(reader, name, index.parked, index)
+        listing = Listing(revision, tuple(map(action_of, actions)), list(parked.values()))
         indexes[name] = replace(index, listing=listing)
     return listing
 
@@ -142,7 +142,7 @@ def _extend(reader: _storage.Reader, index: ActionIndex, actions: list[ActionRow
         elif each.position and each.stream:
             numbers[each.position] = number
     passed = read_passed(reader, actions)
-    skipped = [position for position, last in passed.items() if last.action != "dismiss"]
+    parked = [position for position, last in passed.items() if last.action != "dismiss"]
     queued = [position for position, last in passed.items() if last.action == "retry"]
     failed = [position for position, last in passed.items() if last.action == "failed"]
     return ActionIndex(
@@ -150,20 +150,20 @@ def _extend(reader: _storage.Reader, index: ActionIndex, actions: list[ActionRow
         newest=actions[-1],
         numbers=kept.numbers | numbers,
         passed=kept.passed.difference(numbers).union(passed),
-        skipped=kept.skipped.difference(numbers).union(skipped),
+        parked=kept.parked.difference(numbers).union(parked),
         queued=kept.queued.difference(numbers).union(queued),
         failed=kept.failed.difference(numbers).union(failed),
         pause=kept.pause,
     )
 
 
-def read_skipped(reader: _storage.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
+def read_parked(reader: _storage.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
     """Return the entries of `read_passed` that were not dismissed."""
     return {position: last for position, last in read_passed(reader, actions).items() if last.action != "dismiss"}
 
 
 def read_passed(reader: _storage.Reader, actions: list[ActionRow]) -> dict[int, ActionRow]:
-    """Return the last action for each skipped or dismissed event that can still be read, in order of position."""
+    """Return the last action for each parked or dismissed event that can still be read, in order of position."""
     if not actions:
         return {}
     start = max((number for number, each in enumerate(actions) if each.action == "delete"), default=0)
@@ -204,14 +204,14 @@ def is_resolution(action: ActionRow | CursorAction) -> bool:
 
 
 def needs_operator(last: CursorAction) -> bool:
-    """Return whether an operator has begun to repair a skipped event, and nothing will finish the repair."""
-    return last.action == "failed" or (last.action == "skip" and is_resolution(last))
+    """Return whether an operator has begun to repair a parked event, and nothing will finish the repair."""
+    return last.action == "failed" or (last.action == "park" and is_resolution(last))
 
 
-def first_skip(reader: _storage.Reader, name: str, stream: str) -> int | None:
-    """Return the position of a stream's first skipped event."""
-    skipped = read_skipped(reader, read_actions(reader, name))
-    return next((position for position, last in skipped.items() if last.stream == stream), None)
+def first_parked(reader: _storage.Reader, name: str, stream: str) -> int | None:
+    """Return the position of a stream's first parked event."""
+    parked = read_parked(reader, read_actions(reader, name))
+    return next((position for position, last in parked.items() if last.stream == stream), None)
 
 
 def holds_event(reader: _storage.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
@@ -220,20 +220,20 @@ def holds_event(reader: _storage.Reader, entry: StoredEffectEvent, indexes: Inde
         return False
     if not entry.consumer:  # Without a name, the caller of `recover` chooses where it starts.
         return True
-    if skipped := read_last(reader, entry.consumer, entry.event_position, {} if indexes is None else indexes):
-        return skipped.action == "retry"
+    if parked := read_last(reader, entry.consumer, entry.event_position, {} if indexes is None else indexes):
+        return parked.action == "retry"
     row = read_row(reader, entry.consumer)
     return row is not None and not deferred.has_passed(reader, entry.consumer, row, entry.event_position)
 
 
 def check_deletable(reader: _storage.Reader, name: str) -> None:
-    """Raise if deleting a cursor would dismiss skipped events, or end its pause."""
+    """Raise if deleting a cursor would dismiss parked events, or end its pause."""
     index = read_index(reader, name, {})
     if index.pause is not None:
         raise ValueError(f"consumer {name!r} is paused. Resume it before you delete its cursor.")
-    if index.skipped:
+    if index.parked:
         raise ValueError(
-            f"consumer {name!r} has skipped events ({len(index.skipped):,}). Retry them, "
+            f"consumer {name!r} has parked events ({len(index.parked):,}). Retry them, "
             "or dismiss them with `journal cursor --delete --force`."
         )
 
@@ -308,7 +308,7 @@ def delete_cursor(ctx: Context, name: str) -> Steps[None]:
 def erase_reasons(
     stream: str, positions: Container[int | None], at: int, reader: _storage.Reader, _: object
 ) -> _storage.Write:
-    """Return the write that clears the reasons of the actions on some events, which are then not listed as skipped."""
+    """Return the write that clears the reasons of the actions on some events, which are then not listed as parked."""
     actions = {row.key: _storage.decode_row(row, ActionRow) for row in _storage.scan_all(reader, CURSOR_ACTIONS)}
     erased = {key: each for key, each in actions.items() if each.stream == stream and each.position in positions}
     rows = [(key, _storage.encode(replace(each, reason=""))) for key, each in erased.items()]
@@ -320,7 +320,7 @@ def erase_reasons(
 def revised_rows(reader: _storage.Reader, name: str, at: int) -> list[tuple[bytes, bytes]]:
     """Return a cursor's row with a new revision, if it exists.
 
-    Commit it with the removal of a skipped event, so that a running consumer starts the retries that waited for it.
+    Commit it with the removal of a parked event, so that a running consumer starts the retries that waited for it.
     """
     row = read_row(reader, name)
     return [(cursor_key(name), _storage.encode(replace(row, revision=next_revision(row, at))))] if row else []
@@ -328,7 +328,8 @@ def revised_rows(reader: _storage.Reader, name: str, at: int) -> list[tuple[byte
 
 def action_of(row: ActionRow) -> CursorAction:
     """Return the public form of an action."""
-    return CursorAction(**asdict(row) | {"key": None if row.key is None else decode_key(row.key)})
+    key = None if row.key is None else decode_key(row.key)
+    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "key": key})
 
 
 def needs_force(name: str, row: CursorRow, through: int, entry: StoredEffectEvent) -> bool:

@@ -15,7 +15,7 @@ from journal._core.requests import Context, Read, Steps
 from journal._format.records import ActionRow
 
 RETRY_CRASHES_MAX: Final = 3
-"""The retry of a skipped event fails once this many owners have died since it was requested. It may be the cause."""
+"""The retry of a parked event fails once this many owners have died since it was requested. It may be the cause."""
 
 
 class KnownActions:
@@ -33,14 +33,14 @@ class KnownActions:
         self._name = name
         self._stream = stream
         self._cache = ctx.action_indexes
-        self._skips: list[int] = []
+        self._parks: list[int] = []
 
     def read(self, reader: _storage.Reader) -> None:
         """Read the new actions, and make intents fail after a further one."""
         self._cache = self._ctx.action_indexes  # After a failover, this is another one.
         index = cursor_actions.read_index(reader, self._name, self._cache)
         if index.passed is not self.index.passed:
-            self._skips = sorted(index.passed)
+            self._parks = sorted(index.passed)
         self.index = index
         self.fence = cursor_actions.action_key(self._name, index.count)
 
@@ -50,7 +50,7 @@ class KnownActions:
         yield from Read(self.read, is_long=True)
         actions = yield from Read(partial(cursor_actions.read_actions, name=self._name, first=first), is_long=True)
         # An operator may act again between the two reads. The index lacks that action, so the caller would apply it to
-        # an outdated list of skipped events. Leave it out: it has changed the cursor's row, which causes another call.
+        # an outdated list of parked events. Leave it out: it has changed the cursor's row, which causes another call.
         return actions[: max(self.index.count - first, 0)]
 
     @property
@@ -59,16 +59,16 @@ class KnownActions:
         return self.index.pause is not None
 
     def read_last(self, position: int, reader: _storage.Reader) -> ActionRow | None:
-        """Return the last action on an event, if it is skipped or dismissed."""
+        """Return the last action on an event, if it is parked or dismissed."""
         return cursor_actions.read_last(reader, self._name, position, {self._name: self.index})
 
-    def next_skip(self, after: int) -> int | None:
-        """Return the position of the next skipped or dismissed event."""
-        index = bisect_right(self._skips, after)
-        return self._skips[index] if index < len(self._skips) else None
+    def next_parked(self, after: int) -> int | None:
+        """Return the position of the next parked or dismissed event."""
+        index = bisect_right(self._parks, after)
+        return self._parks[index] if index < len(self._parks) else None
 
     def is_wanted(self, position: int, cursor: int) -> bool:
-        """Return whether an event has to run unless it has settled: it is queued, or unread and not skipped."""
+        """Return whether an event has to run unless it has settled: it is queued, or unread and not parked."""
         if position in self.index.passed:
             return position in self.index.queued
         return position > cursor

@@ -1,7 +1,7 @@
 """What `resolve` changes for the consumer that has attempted an effect.
 
 If the consumer hasn't passed the effect's event yet, it reads the event again. If it has, it will never come back by
-itself, so the event is listed as skipped. Only a resolution writes these rows: a declined card alone doesn't add any.
+itself, so the event is listed as parked. Only a resolution writes these rows: a declined card alone doesn't add any.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from journal._core.requests import Context, Read, Steps
 from journal._core.rows import pages
 from journal._effects import ledger
 from journal._format import records
-from journal._format.records import ActionRow, CursorRow, OperationRecord, StoredEffectEvent
+from journal._format.records import PARK_ACTION, ActionRow, CursorRow, OperationRecord, StoredEffectEvent
 from journal._format.tables import RESOLVED_EVENTS
 from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_cursors, read_row
 from journal._log.metadata import decode_metadata
@@ -130,22 +130,24 @@ def _action_for_resolution(
     actor: str,
     resend: bool,
 ) -> ActionRow | None:
-    """Return the action that lists the event as skipped or queues its retry, if one has to follow `last`."""
+    """Return the action that lists the event as parked or queues its retry, if one has to follow `last`."""
     event = readable_event(reader, row, resolution.event_position)
     if event is None:
         return None
 
     is_listed = (
-        last is not None and (last.action, last.key) == ("skip", resolution.key) and cursor_actions.is_resolution(last)
+        last is not None
+        and (last.action, last.key) == (PARK_ACTION, resolution.key)
+        and cursor_actions.is_resolution(last)
     )
-    must_stay_failed = last is not None and blocks_retries(reader, last)  # A "skip" would let the later retries run.
+    must_stay_failed = last is not None and blocks_retries(reader, last)  # Parking would let the later retries run.
     if (is_listed or must_stay_failed) and not resend:
         return None
     # The consumer may be running the queued retry, and already be past this effect. It would then record the retry as
     # finished without having acted on the resolution. A new "retry" action makes it run the event again.
     is_queued = last is not None and last.action == "retry"
     return ActionRow(
-        action="retry" if is_queued or resend else "skip",
+        action="retry" if is_queued or resend else PARK_ACTION,
         at=resolution.at,
         actor=actor,
         reason=cursor_actions.RESOLVED,
@@ -222,7 +224,7 @@ def blocks_retries(reader: _storage.Reader, last: ActionRow) -> bool:
     """Return whether an event's last action keeps later retries queued. A permanent failure never does."""
     if last.action != "failed":
         return False
-    with contextlib.suppress(CorruptRecordError):  # A skipped event must not stop the consumer again.
+    with contextlib.suppress(CorruptRecordError):  # A parked event must not stop the consumer again.
         return find_permanent_failure(reader, last.position or 0, [last.key]) is None
     return True
 

@@ -3,7 +3,7 @@
 These modules do no I/O of their own. Their generators yield requests, which `journal._runtime` performs.
 
     resolution  resolves or clears an effect
-    consumers   retries, pauses or resumes a consumer, skips or dismisses its event, and moves or deletes its cursor
+    consumers   retries, pauses or resumes a consumer, parks or dismisses its event, and moves or deletes its cursor
     streams     dismisses a consumer's waiting events in one stream, or resends them
     timers      cancels a timer
     duplicates  acknowledges an effect that has happened twice

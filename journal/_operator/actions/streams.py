@@ -89,9 +89,9 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
             for batch in _split_at(chosen, failures):
                 if failure := failures.get(batch[0]):
                     yield from self._withdraw(failure)
-                # Take the time after `_withdraw`, which stores a skip. After a restore, only their times show the order
-                # of the two actions, and with an earlier time the retry would appear to have been overridden by the
-                # skip.
+                # Take the time after `_withdraw`, which parks the event. After a restore, only their times show the
+                # order of the two actions, and with an earlier time the event would appear to have been parked after
+                # its retry.
                 yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
         types = yield from self._preview_types(events)
         left = len(events) - len(chosen)
@@ -129,12 +129,12 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return found
 
     def _read_waiting(self, reader: _storage.Reader) -> tuple[dict[int, str], int]:
-        """Return the ID of each waiting or skipped event by position, and the failed event that blocks them, or 0."""
+        """Return the ID of each waiting or parked event by position, and the failed event that blocks them, or 0."""
         row, index = self._read_row(reader), self._read_index(reader)
         pages = reading.Scan(reader, self.stream, row.cursor, through=self.through).remaining(self.through)
         later = {event.position: event.op_id for page in pages for event in page if event.position not in index.passed}
         unpassed = deferred.unpassed(reader, self.name, row, later)
-        events = self._of_stream(cursor_actions.read_lasts(reader, self.name, index.skipped, index))
+        events = self._of_stream(cursor_actions.read_lasts(reader, self.name, index.parked, index))
         events |= {position: later[position] for position in unpassed}
         failed = (position for position, _ in deferred.read_failures(reader, self.name, row) if position in events)
         blocked_at = next(failed, 0)
@@ -191,7 +191,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         return positions
 
     def _of_stream(self, lasts: dict[int, ActionRow]) -> dict[int, str]:
-        """Return the IDs of the skipped or dismissed events that belong to this stream, up to `through`."""
+        """Return the IDs of the parked or dismissed events that belong to this stream, up to `through`."""
         return {
             position: last.op_id or ""
             for position, last in lasts.items()
@@ -211,7 +211,7 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
         if 0 < blocked_at <= max(batch) and not is_blocked:
             return None
         index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
-        waiting = (deferred.unpassed(reader, self.name, row, batch) - index.passed) | (batch.keys() & index.skipped)
+        waiting = (deferred.unpassed(reader, self.name, row, batch) - index.passed) | (batch.keys() & index.parked)
         effects = self._read_effects(_UNSETTLED_TABLES, reader)
         # The consumer may have started an attempt since `dismiss` checked for effects in doubt. Check again inside the
         # transaction, or we would dismiss an event whose effect may be happening right now.

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from journal._codec.text import mask_varying
-from journal._effects.ledger import is_found_after_refusal, is_unconfirmed_failure
+from journal._effects.ledger import is_found_after_failure, is_unconfirmed_failure
 from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RECONCILE, VIA_RESOLVE, StoredEffectEvent
 from journal._storage import Reader, Row, digest, encode, superseded
 
@@ -38,7 +38,7 @@ def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool)
     failure = entry.error or _ERASED
     if is_unconfirmed_failure(entry):
         return f"{_UNCONFIRMED}: {failure}"
-    if is_found_after_refusal(entry):
+    if is_found_after_failure(entry):
         return f"{_FOUND}: {failure}"
     if entry.error or entry.phase in (ACCEPTED, FAILED) or entry.via is VIA_RESOLVE:
         return entry.error or entry.reason

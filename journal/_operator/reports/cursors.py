@@ -105,9 +105,9 @@ def _status(
         if owner is not None:
             status = replace(status, pid=owner.pid, host=owner.host)
         listing = cursor_actions.read_listing(store, name, row.revision, indexes)
-        skipped = cursor_actions.read_skipped(store, listing.skipped)
-        status = replace(status, skipped=_list_skipped(store, row, skipped), actions=listing.actions)
-        waiting = WaitingRows(store, name, row, indexes[name], skipped)
+        parked = cursor_actions.read_parked(store, listing.parked)
+        status = replace(status, parked=_list_parked(store, row, parked), actions=listing.actions)
+        waiting = WaitingRows(store, name, row, indexes[name], parked)
         status = waiting.with_counts(status)
         pause = indexes[name].pause
         if pause is not None:  # It is not expected to make progress, so that is no sign of a stall.
@@ -226,7 +226,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if status.position is None:
             return status
         row = replace(self.row, failure=failure)
-        if row.read_through is not None:  # A skip passes only this event.
+        if row.read_through is not None:  # Parking passes only this event.
             row = replace(row, cursor=status.position - 1)
         # Of very many failed effects, `effects` has only the first.
         state = ledger.read_effect(self.store, failure.key) if failure.key and status.blocked_groups else None
@@ -265,7 +265,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
             cause = replace(status, reason="unordered", error=_UNKEYED_ERROR)
         else:
             cause = with_failure(self.store, status, failed.failure)
-        is_resend = event.position in self.waiting.skipped
+        is_resend = event.position in self.waiting.parked
         is_overdue = not is_resend and self.now - stored_at(event) >= WAITING_NANOSECONDS_MAX
         return WaitingEvent(
             position=event.position,
@@ -296,7 +296,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if holders := blocking_holds(self.store, status):
             blocks_all_streams = all(event.position != status.position for event in status.waiting)
             advice = describe_blocking(holders, blocks_all_streams=blocks_all_streams)
-        last = self.waiting.skipped.get(status.position or 0)
+        last = self.waiting.parked.get(status.position or 0)
         if status.error and last is not None and last.action == "failed":
             advice = HELD_ADVICE
         if status.error and status.position == self.waiting.saved.first_unordered:
@@ -308,15 +308,15 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         return replace(status, advice=advice)
 
 
-def _list_skipped(
-    reader: _storage.Reader, row: records.CursorRow, skipped: dict[int, records.ActionRow]
+def _list_parked(
+    reader: _storage.Reader, row: records.CursorRow, parked: dict[int, records.ActionRow]
 ) -> tuple[CursorAction, ...]:
-    """Return the public form of each skipped event's last action, and mark the retries that wait for a failed one."""
-    listed = {position: cursor_actions.action_of(last) for position, last in skipped.items()}
-    queued = [position for position, last in skipped.items() if last.action == "retry"]
-    failed = FailedRetries(reader, row, skipped if queued else {})
+    """Return the public form of each parked event's last action, and mark the retries that wait for a failed one."""
+    listed = {position: cursor_actions.action_of(last) for position, last in parked.items()}
+    queued = [position for position, last in parked.items() if last.action == "retry"]
+    failed = FailedRetries(reader, row, parked if queued else {})
     for position in queued:
-        listed[position] = replace(listed[position], waits_for=failed.before(position, skipped[position].stream))
+        listed[position] = replace(listed[position], waits_for=failed.before(position, parked[position].stream))
     return tuple(listed.values())
 
 

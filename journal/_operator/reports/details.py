@@ -27,7 +27,7 @@ from journal._effects.ledger import (
     idempotency_key,
     is_failed_compensation,
     is_found,
-    is_found_after_refusal,
+    is_found_after_failure,
     is_in_grace,
     is_logged_success,
     is_open,
@@ -258,7 +258,7 @@ def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> E
         idempotency_key=idempotency_key(store.journal_id, state.record.key),
         holds_event=holds_event(store, state.record, indexes),
         is_found=is_found(state.record),
-        is_found_after_refusal=is_found_after_refusal(state.record),
+        is_found_after_failure=is_found_after_failure(state.record),
     )
 
 

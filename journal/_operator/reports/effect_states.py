@@ -61,8 +61,8 @@ ADVICE: Final = {
     "Record that it did not happen only if it should run again.",
     "acknowledged-lost": "The effect was requested again after an operator had acknowledged its loss in a restore. "
     "Check the provider. If it still stands, record that it happened. "
-    "If it was undone, skip its event with --force, record that it did not happen, and dismiss the event.",
-    "result-rejected": "The effect happened, so you need not ask the provider, but its result cannot be stored. "
+    "If it was undone, park its event with --force, record that it did not happen, and dismiss the event.",
+    "proof-rejected": "The effect happened, so you need not ask the provider, but its result cannot be stored. "
     "Resolve it with a result, and change its function to return one that can be stored.",
 }
 """What each state means, and what an operator should do."""
@@ -81,11 +81,11 @@ _BY_REASON: Final = {
     ("failed", records.COMPENSATION_FAILED): "compensation-failed",
     ("released", ledger.HANDLER_PENDING): "handler-pending",
     ("uncertain", ledger.PERMANENT_FAILURE): "uncertain-after-refusal",
-    ("released", "proof-rejected"): "result-rejected",
+    ("released", "proof-rejected"): "proof-rejected",
     ("released", ledger.UNCONFIRMED): "refusal-unconfirmed",
     # An `EffectRecord` gives a release the phase "intent".
     ("intent", ledger.HANDLER_PENDING): "handler-pending",
-    ("intent", "proof-rejected"): "result-rejected",
+    ("intent", "proof-rejected"): "proof-rejected",
     ("intent", ledger.UNCONFIRMED): "refusal-unconfirmed",
 }
 

@@ -22,10 +22,10 @@ CHECKED_MAX: Final = 2_000
 """The most losses that a short list compares with the journal. Any number of them may be back already."""
 RELEASE_WARNING: Final = "Its effects and timers then run, even if something that it has lost had cancelled them."
 
-_ACTIONS_ON_EVENTS: Final = ("skip", "dismiss", "retry")
-_SKIP_ADVICE: Final = (
-    "Repeat a lost skip with `journal skip --force` and the event's current position, which can differ from the one in "
-    "the old logs. For a dismissal, then run `journal skip --dismiss` too. If the event is lost as well, resubmit it "
+_ACTIONS_ON_EVENTS: Final = ("park", "dismiss", "retry")
+_PARK_ADVICE: Final = (
+    "Park the event again with `journal park --force` and its current position, which can differ from the one in "
+    "the old logs. For a dismissal, then run `journal dismiss` too. If the event is lost as well, resubmit it "
     "first, and `journal status` will print these commands."
 )
 _ADVICE: Final = {
@@ -37,17 +37,17 @@ _ADVICE: Final = {
     lost_work.TIMER_COMMAND: "A timer command changed the stream's timers without appending to it. Repeat that call of "
     "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments.",
     "changed": "A changed request has the ID of a lost one, but other content. Compare it with the provider's records. "
-    "If its effects must not run, skip and dismiss its event before you release the stream by name.",
+    "If its effects must not run, park and dismiss its event before you release the stream by name.",
     "out of order": "A request that is out of order is back, but at another place in its stream, so your service may "
     "have decided differently this time. Check the stream, and then release it by name.",
     lost_work.OTHER_EVENT: "'Other event' marks an event that arrived after the restore, before the hold. It may be "
-    "a lost request under a new ID, whose effects would happen twice. If so, skip and dismiss it before you release "
+    "a lost request under a new ID, whose effects would happen twice. If so, park and dismiss it before you release "
     "the stream by name.",
     lost_work.OTHER_TIMER_COMMAND: "'Other timer command' marks a command that changed the stream's timers after the "
     "restore, before the hold. Resubmitting an earlier request may undo it, so check the timers before you "
     "release the stream by name.",
-    "skip": _SKIP_ADVICE,
-    "dismiss": _SKIP_ADVICE,
+    "park": _PARK_ADVICE,
+    "dismiss": _PARK_ADVICE,
     "retry": "A lost retry or resend may already have run. If the old logs show that its effect succeeded, resolve the "
     "effect as accepted. Otherwise check the provider, and repeat it with `journal retry` and the event's current "
     "position. Don't resend the whole stream, which may have other dismissed events.",
@@ -63,7 +63,7 @@ _ADVICE: Final = {
     "timer cancellation": "Repeat a lost timer cancellation with `journal cancel-timer`, or the timer will fire.",
     "outbox refusal": "An enqueued event was refused, and an operator may have discarded it. If `journal store outbox` "
     "lists it and it must not be appended, run `journal store outbox discard` before you release its stream. "
-    "If it was appended before the confirmation, it is listed as an 'other event'. Skip and dismiss it then.",
+    "If it was appended before the confirmation, it is listed as an 'other event'. Park and dismiss it then.",
 }
 """What to do about each kind of loss, or each state of a request that has come back differently."""
 _REFUSED_STREAM: Final = re.compile(r"""stream ('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*") is held after a restore""")

@@ -61,7 +61,7 @@ def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bo
     text = f"This dismisses {events} of the stream. You can resend them until they are deleted."
     if is_resend:
         text = (
-            f"This resends {events} of the stream, in order. That covers every skipped, dismissed or permanently "
+            f"This resends {events} of the stream, in order. That covers every parked, dismissed or permanently "
             "failed event, even if you have dealt with it in another way."
         )
     if change.handled_later:
@@ -80,11 +80,11 @@ def format_move(move: CursorMove) -> str:
         events += f" (since {format_second(move.oldest_at)} UTC)"
     resends = f" That includes {format_count(move.resends, 'resend')}, so it needs force." if move.resends else ""
     if move.cursor is None:
-        skipped = (
-            f"That includes {format_count(move.skipped, 'skipped event')}, so it needs force. " if move.skipped else ""
+        parked = (
+            f"That includes {format_count(move.parked, 'parked event')}, so it needs force. " if move.parked else ""
         )
         return (
-            f"Deleting the cursor at {move.previous} leaves {events} unhandled.{resends} {skipped}"
+            f"Deleting the cursor at {move.previous} leaves {events} unhandled.{resends} {parked}"
             "If its consumer runs again, it starts as a new one."
         )
     if move.cursor >= move.previous:

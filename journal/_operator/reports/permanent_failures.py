@@ -48,7 +48,7 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
     """The event for which a consumer has attempted an effect.
 
     Attributes:
-        state: "unread" if the consumer will read it, "queued" if it will retry it, "skipped" if that needs
+        state: "unread" if the consumer will read it, "queued" if it will retry it, "parked" if that needs
             `journal retry`, "passed" if it counts as finished, "dismissed" if an operator chose that, or "gone" if the
             consumer can no longer read it.
         later_events: The number of events that were appended to its stream after it.
@@ -56,7 +56,7 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
 
     consumer: str
     position: int
-    state: Literal["unread", "queued", "skipped", "dismissed", "passed", "gone"]
+    state: Literal["unread", "queued", "parked", "dismissed", "passed", "gone"]
     later_events: int = 0
 
 
@@ -127,7 +127,7 @@ def _scan(reader: _storage.Reader, failed_max: int | None) -> Iterator[ledger.St
 def _with_open_events(
     reader: _storage.Reader, indexes: cursor_actions.Indexes, candidates: Iterable[ledger.State]
 ) -> Iterator[tuple[ledger.State, ActionRow | None]]:
-    """Yield each failure whose event can be read and was not dismissed, with the last action if it is skipped."""
+    """Yield each failure whose event can be read and was not dismissed, with the last action if it is parked."""
     failures = defaultdict(list)
     for state in candidates:
         if state.record.consumer:
@@ -180,7 +180,7 @@ def _consumed_event(reader: _storage.Reader, key: Key, indexes: cursor_actions.I
     if last := cursor_actions.read_last(reader, name, position, indexes):
         if last.action == "dismiss":
             return ConsumedEvent(name, position, "dismissed", later_events)
-        return ConsumedEvent(name, position, "queued" if last.action == "retry" else "skipped", later_events)
+        return ConsumedEvent(name, position, "queued" if last.action == "retry" else "parked", later_events)
     has_passed = deferred.has_passed(reader, name, row, position)
     return ConsumedEvent(name, position, "passed" if has_passed else "unread", later_events)
 
@@ -192,7 +192,7 @@ def event_position(reader: _storage.Reader, key: Key) -> int:
 
 
 def runs_of_failures(reader: _storage.Reader, cursors: list[CursorStatus]) -> Runs:
-    """Return the kinds of effect for `Status.refused_in_a_row` and `Status.unwanted_in_a_row`.
+    """Return the kinds of effect for `Status.failed_in_a_row` and `Status.unwanted_in_a_row`.
 
     All consumers count together, so one tenant's dead endpoint is left out.
     """

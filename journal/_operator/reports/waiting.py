@@ -31,7 +31,7 @@ class WaitingRows:
 
     Attributes:
         saved: What the consumer knew at its last save.
-        skipped: The last action on each skipped event.
+        parked: The last action on each parked event.
         first_failures: The first results of `failures`.
         first_deferred: The positions of the first events that wait, whether or not they have failed.
     """
@@ -42,13 +42,13 @@ class WaitingRows:
         name: str,
         row: CursorRow,
         index: cursor_actions.ActionIndex,
-        skipped: dict[int, ActionRow],
+        parked: dict[int, ActionRow],
     ) -> None:
         self._reader = reader
         self._name = name
         self._row = row
         self._passed = index.passed
-        self.skipped = skipped
+        self.parked = parked
         self.saved = WaitingCounts()
         self.first_failures: dict[int, FailedRow] = {}
         self.first_deferred: list[int] = []
@@ -63,7 +63,7 @@ class WaitingRows:
         """Return whether an event's rows still count."""
         if position not in self._passed:
             return position > self._row.cursor
-        last = self.skipped.get(position)
+        last = self.parked.get(position)
         return last is not None and (last.action == "retry" or resolutions.blocks_retries(self._reader, last))
 
     def failures(self) -> Iterator[tuple[int, FailedRow]]:
@@ -115,14 +115,14 @@ def _count(counted: int, saved: int) -> int:
 
 
 class FailedRetries:
-    """Finds the failed retry that blocks a later event. `skipped` has the last action on some skipped events."""
+    """Finds the failed retry that blocks a later event. `parked` has the last action on some parked events."""
 
-    def __init__(self, reader: _storage.Reader, row: CursorRow, skipped: Mapping[int, ActionRow]) -> None:
+    def __init__(self, reader: _storage.Reader, row: CursorRow, parked: Mapping[int, ActionRow]) -> None:
         # With several workers, it blocks only its group. Only the consumer's code knows that, so assume the default.
         self._row = row
         self._is_per_stream = row.read_through is not None and row.kind == "consume"
         self._first: dict[str | None, int] = {}
-        for position, last in skipped.items():
+        for position, last in parked.items():
             line = last.stream if self._is_per_stream else None
             if (
                 line not in self._first

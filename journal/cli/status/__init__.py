@@ -5,7 +5,7 @@ report       what the sections share: the journal, the length of lists, and the 
 storage      a full disk, the mirror and the outbox
 restores     an unconfirmed restore, and the effects that are missing since a restore
 consumers    the consumers that are stuck, delayed, paused or not running
-skipped      the consumers' skipped events
+parked      the consumers' parked events
 effects      uncertain, hung and duplicate effects, and permanent failures
 resolutions  the `journal resolve` commands that work for an effect or a group
 timers       failing, held and late timers

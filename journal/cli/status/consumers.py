@@ -23,7 +23,7 @@ from journal.cli.tables import Prose
 from journal.values.admin import Pause
 
 _FIXABLE: Final = ("failed", "error", "conflict", "changed", "orphaned", "skipped")
-"""The stop reasons for which both a retry and a skip are suggested."""
+"""The stop reasons for which we suggest both retrying and parking the event."""
 
 
 def print_stopped(report: Report, cursor: CursorStatus, pause: Pause | None = None) -> None:
@@ -34,7 +34,7 @@ def print_stopped(report: Report, cursor: CursorStatus, pause: Pause | None = No
     _print_release_commands(report, cursor)
     _print_effect_commands(report, cursor)
     _print_retry_commands(report, cursor)
-    _print_skip_commands(report, cursor)
+    _print_park_commands(report, cursor)
     _print_cursor_commands(report, cursor)
     if any(event.position != cursor.position for event in cursor.waiting):
         _print_failed_events(report, cursor)
@@ -75,7 +75,7 @@ def _facts(report: Report, cursor: CursorStatus, pause: Pause | None) -> Facts:
 def _describe_outcome(cursor: CursorStatus) -> str | None:
     if cursor.reason == "uncertain":
         return "uncertain; will not be retried automatically"
-    if cursor.may_have_happened and cursor.reason != "result-rejected":
+    if cursor.may_have_happened and cursor.reason != "proof-rejected":
         return "in doubt; the effect may have happened"
     return None
 
@@ -113,7 +113,7 @@ def _print_release_commands(report: Report, cursor: CursorStatus) -> None:
 def _print_effect_commands(report: Report, cursor: CursorStatus) -> None:
     if cursor.key is None or cursor.reason == "skipped":  # A skipped effect may have no record.
         return
-    if cursor.reason in ("uncertain", "result-rejected"):
+    if cursor.reason in ("uncertain", "proof-rejected"):
         resolutions.print_for_effect(report, cursor.key)
     else:
         print_paragraph("To see the effect's history:", report.command("show", cursor.key))
@@ -131,28 +131,28 @@ def _print_retry_commands(report: Report, cursor: CursorStatus) -> None:
         print_paragraph("To retry now:", f"{retry} --reason fixed")
 
 
-def _print_skip_commands(report: Report, cursor: CursorStatus) -> None:
+def _print_park_commands(report: Report, cursor: CursorStatus) -> None:
     has_crashed_in_effect = cursor.reason == "crashing" and cursor.key is not None
     has_failed = has_crashed_in_effect or cursor.reason in (*_FIXABLE, "uncertain", "unresolved")
     if not has_failed or not cursor.position or cursor.kind in READ_MODEL_KINDS:
         return
-    is_already_skipped = any(event.position == cursor.position for event in cursor.skipped)
-    if not is_already_skipped:
-        _print_skip_command(report, cursor)
+    is_already_parked = any(event.position == cursor.position for event in cursor.parked)
+    if not is_already_parked:
+        _print_park_command(report, cursor)
     waiting = _waiting_event(cursor)
     if waiting and waiting.behind:
         dismiss = stream_command(report.path, cursor.name, waiting.stream, is_resend=False)
         print_paragraph("To preview dismissing all of this stream's waiting events:", dismiss)
 
 
-def _print_skip_command(report: Report, cursor: CursorStatus) -> None:
+def _print_park_command(report: Report, cursor: CursorStatus) -> None:
     options = "--reason 'blocks later events'"
     if cursor.may_have_happened:
         options = f"--force {options}"
     if cursor.kind in EFFECT_KINDS:
         later = "resolve the effect" if cursor.may_have_happened else "run its remaining effects"
-        skip = report.command("skip", cursor.name, f"{cursor.position} {options}")
-        print_paragraph(f"To skip this event now and {later} later:", skip)
+        park = report.command("park", cursor.name, f"{cursor.position} {options}")
+        print_paragraph(f"To park this event now and {later} later:", park)
     else:
         print_paragraph(
             "To continue without this event's remaining effects, once your program reads the saved cursor again:",

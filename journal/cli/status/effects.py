@@ -20,7 +20,7 @@ from journal.cli.sections import Facts, print_facts, print_paragraph, print_sect
 from journal.cli.status import resolutions
 from journal.cli.status.report import Report, format_moment, shorten
 from journal.values import EffectEvent
-from journal.values.admin import RunningCall
+from journal.values.admin import RunningEffect
 
 _PERMANENT_FAILURES_MAX: Final = 3
 """Most permanent failures, such as declined cards, don't need an operator."""
@@ -36,7 +36,7 @@ def print_problems(report: Report, status: Status) -> None:
         _print_hung(report, status)
     if status.duplicates:
         _print_duplicates(report)
-    if status.refused_in_a_row:
+    if status.failed_in_a_row:
         _print_repeated_failures(report, status.latest_errors)
     if status.unwanted_in_a_row:
         _print_repeatedly_unwanted(report, status.unwanted_in_a_row)
@@ -94,7 +94,7 @@ def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> Non
             )
 
 
-def running_facts(report: Report, effect: RunningCall, now: int) -> Facts:
+def running_facts(report: Report, effect: RunningEffect, now: int) -> Facts:
     """Describe an effect that a process is running."""
     return {
         "Effect": report.describe_effect(effect.key),

@@ -66,8 +66,8 @@ def _commands_to_repeat(report: Report, loss: Loss) -> list[str]:
     """Return the commands that repeat a lost decision, if it can be repeated exactly and without further checks."""
     name = str(loss["name"])
     match loss["kind"]:
-        case "skip" | "dismiss":
-            return _skip_commands(report, loss)
+        case "park" | "dismiss":
+            return _park_commands(report, loss)
         case "pause":
             return [report.command("pause", name, _REPEATED)]
         case "erasure":
@@ -79,8 +79,8 @@ def _commands_to_repeat(report: Report, loss: Loss) -> list[str]:
     return []
 
 
-def _skip_commands(report: Report, loss: Loss) -> list[str]:
-    """Return the steps of a lost skip or dismissal that haven't been repeated yet."""
+def _park_commands(report: Report, loss: Loss) -> list[str]:
+    """Return the commands that are still needed to park or dismiss an event again."""
     name = str(loss["consumer"])
     position = holds.current_position(report.store, loss)
     row = read_row(report.store, name)
@@ -89,12 +89,14 @@ def _skip_commands(report: Report, loss: Loss) -> list[str]:
     indexes = report.admin._ctx.action_indexes  # noqa: SLF001 - no public call tells whether an event was dismissed
     index = cursor_actions.read_index(report.store, name, indexes)
     is_passed = position in index.passed or deferred.has_passed(report.store, name, row, position)
-    is_dismissed = position in index.passed and position not in index.skipped
+    is_dismissed = position in index.passed and position not in index.parked
 
-    options = [] if is_passed else ["--force"]
+    commands = []
+    if not is_passed:
+        commands.append(report.command("park", name, f"{position} --force {_REPEATED}"))
     if loss["kind"] == "dismiss" and not is_dismissed:
-        options.append("--dismiss")
-    return [report.command("skip", name, f"{position} {option} {_REPEATED}") for option in options]
+        commands.append(report.command("dismiss", name, f"{position} {_REPEATED}"))
+    return commands
 
 
 def _print_releases(report: Report, losses: list[Loss]) -> None:

@@ -19,7 +19,7 @@ _REPLACE_NULL: Final = "If your code uses the result, replace null with its JSON
 
 def _needs_own_resolution(effect: EffectDetail) -> bool:
     """Return whether `journal resolve` leaves an effect out when it resolves the effect's group."""
-    return effect.was_resent or effect.is_found_after_refusal
+    return effect.was_resent or effect.is_found_after_failure
 
 
 def print_for_effect(report: Report, key: Key) -> None:
@@ -27,7 +27,7 @@ def print_for_effect(report: Report, key: Key) -> None:
     effect = read_listed(report.admin, key)
     if effect and effect.was_resent:
         _print_for_attempt(report, effect)
-    elif effect and state_of(effect) == "result-rejected":
+    elif effect and state_of(effect) == "proof-rejected":
         print_paragraph(_REPLACE_NULL, report.command("resolve", key, _ACCEPT_REJECTED))
     else:
         print_paragraph("To record the outcome:", report.command("resolve", key))
@@ -52,7 +52,7 @@ def _print_for_attempt(report: Report, effect: EffectDetail) -> None:
             "If it happened (replace null with the result's JSON if your code uses it):",
             f"{resolve} --accepted null {CHECKED}",
         )
-    has_succeeded = state_of(effect) in ("result-lost", "result-rejected")
+    has_succeeded = state_of(effect) in ("result-lost", "proof-rejected")
     if not has_succeeded:
         print_paragraph("If no attempt succeeded, let it run again:", f"{resolve} --not-performed {CHECKED}")
 

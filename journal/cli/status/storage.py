@@ -16,7 +16,7 @@ def print_problems(report: Report, status: Status) -> None:
         print_text("It doesn't accept new work. Free disk space, or raise max_size.")
     if status.mirror_problem:
         print_section("The mirror needs attention", {"Problem": Prose(status.mirror_problem)})
-    if status.outbox or status.refused:
+    if status.outbox or status.outbox_refused:
         _print_outbox(report, status)
 
 
@@ -24,7 +24,7 @@ def _print_outbox(report: Report, status: Status) -> None:
     facts = {
         "Waiting": f"{status.outbox:,}" if status.outbox else None,
         "Oldest": common.format_seconds(status.outbox_seconds) if status.outbox_seconds else None,
-        "Refused": f"{status.refused:,}" if status.refused else None,
+        "Refused": f"{status.outbox_refused:,}" if status.outbox_refused else None,
     }
     print_section("Outbox entries", facts)
     if status.unchecked:
@@ -34,5 +34,5 @@ def _print_outbox(report: Report, status: Status) -> None:
         )
     if status.outbox > status.unchecked:
         print_paragraph("Waiting entries are appended by a running consumer, or by the next recover() or drain().")
-    if status.refused:
+    if status.outbox_refused:
         print_paragraph("To see why entries were refused:", f"journal store outbox {report.path}")

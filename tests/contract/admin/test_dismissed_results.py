@@ -42,7 +42,7 @@ def order(j: Journal) -> int:
 
 
 def dismiss(admin: Admin, order: int) -> None:
-    admin.skip_event("payments", order, force=True, **BY)
+    admin.park_event("payments", order, force=True, **BY)
     assert admin.dismiss_event("payments", order, **BY)
 
 
@@ -71,7 +71,7 @@ def test_dismissed_effect_is_unresolved_again_once_a_retry_is_queued(j: Journal,
     serve(j, NotPerformed())
     dismiss(admin, order)
 
-    admin.retry_consumer("payments", skipped=order, **BY)
+    admin.retry_consumer("payments", position=order, **BY)
 
     with pytest.raises(EffectUnresolvedError):
         j.result("charge")

@@ -120,7 +120,7 @@ def test_bulk_resolution_takes_only_the_shown_uncertain_effects(j: Journal, admi
 
     applied = admin.resolve_all(positions, Accepted("ch-1"), **BY)
 
-    assert (applied.changed, applied.skipped) == (1, 2)
+    assert (applied.changed, applied.unchanged) == (1, 2)
     assert [record.key for record in j.effects() if record.phase == "accepted"] == ["shown"]
 
 
@@ -150,7 +150,7 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
         j.run_effect("a later effect", inspect)
 
     def inspect() -> None:
-        oldest = admin.status().oldest_call
+        oldest = admin.status().oldest_effect
         assert oldest is not None
         assert oldest.key == "charge"
         assert str(oldest.worker).endswith(f":{os.getpid()}")
@@ -159,7 +159,7 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
 
     j.run_effect("charge", charge)
 
-    assert admin.status().oldest_call is None
+    assert admin.status().oldest_effect is None
 
 
 def test_journal_that_is_out_of_space_needs_an_operator(tmp_path: Path) -> None:

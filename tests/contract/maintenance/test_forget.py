@@ -233,7 +233,7 @@ def test_unconfirmed_restore_keeps_events(j: Journal, open_journal: Open, clock:
     assert forget(copy).events == 1
 
 
-@pytest.mark.parametrize("waits", ["unread", "skipped", "without a name"])
+@pytest.mark.parametrize("waits", ["unread", "parked", "without a name"])
 def test_period_counts_back_from_the_oldest_waiting_event(j: Journal, clock: Clock, waits: str) -> None:
     add(j, "long before")
     late_result = add(j, stream="mail/b")
@@ -244,8 +244,8 @@ def test_period_counts_back_from_the_oldest_waiting_event(j: Journal, clock: Clo
     parcel = add(j, stream="parcels")
     catch_up(j)
     send(j, NotPerformed("closed"), name=0 if waits == "without a name" else "ship", key="ship", stream="parcels")
-    if waits == "skipped":
-        Admin(j).skip_event("ship", parcel.position, **BY)
+    if waits == "parked":
+        Admin(j).park_event("ship", parcel.position, **BY)
     clock.advance(LONGER)
 
     result = forget(j)
@@ -269,7 +269,7 @@ def test_unfinished_effect_keeps_the_rest_of_its_stream(j: Journal, clock: Clock
     catch_up(j)
     clock.advance(LONGER)
 
-    result = forget(j, past_refusals=True)
+    result = forget(j, past_failures=True)
 
     ((reason, count),) = result.kept.items()
     assert (result.events, count) == (1, 2)
@@ -294,14 +294,14 @@ def test_refusal_keeps_its_event_until_it_is_given_up(j: Journal, clock: Clock, 
     event = add(j)
     clock.advance(LONGER)
     send(j, DeclinedError(), key=key)
-    assert "failed permanently" in why_kept(j, past_refusals=True)
+    assert "failed permanently" in why_kept(j, past_failures=True)
     clock.advance(LONGER)
     assert "failed permanently" in why_kept(j)
 
     if is_dismissed:
         Admin(j).dismiss_event("mailer", event.position, **BY)
 
-    assert forget(j, past_refusals=not is_dismissed).events == 1
+    assert forget(j, past_failures=not is_dismissed).events == 1
 
 
 def test_refusal_from_before_recover_had_a_name_can_be_dismissed(j: Journal, clock: Clock) -> None:
@@ -364,7 +364,7 @@ def test_kept_is_bounded_and_held_streams_cause_a_warning(open_journal: Open, cl
     clock.advance(LONGER)
 
     assert list(forget(j).kept.values()) == [3] + [1] * 10
-    forget(j, past_refusals=True)
+    forget(j, past_failures=True)
 
     lines = [line for line in logger.lines if line.event == "events_forgotten"]
     summaries = [(line.level, line.values["count"], line.values["streams_held"]) for line in lines]
@@ -459,7 +459,7 @@ def test_resend_during_a_batch_keeps_the_event(j: Journal, clock: Clock, races: 
     clock.advance(LONGER)
     races.after(Deletion, "finish", lambda: Admin(j).resolve("k", journal.Accepted("by hand"), **BY))
 
-    assert "cursor 'mailer'" in why_kept(j, past_refusals=True)
+    assert "cursor 'mailer'" in why_kept(j, past_failures=True)
     assert list(j.read()) == [event]
 
 
@@ -549,7 +549,7 @@ def test_call_ends_if_cursors_keep_appearing(j: Journal, monkeypatch: pytest.Mon
         ({"prefix": "mail/", "older_than": -PERIOD}, ValueError, "older_than"),
         ({"older_than": PERIOD}, TypeError, "prefix"),
         ({"prefix": None, "older_than": PERIOD}, TypeError, "prefix"),
-        ({"prefix": "mail/", "older_than": PERIOD, "past_refusals": "no"}, TypeError, "past_refusals"),
+        ({"prefix": "mail/", "older_than": PERIOD, "past_failures": "no"}, TypeError, "past_failures"),
     ],
 )
 @both_apis

@@ -25,7 +25,7 @@ class Desk(Payouts):
         self.answer(event)
 
     def retry(self, event: Committed) -> bool:
-        return self.admin.retry_consumer("payouts", skipped=event.position, **BY)
+        return self.admin.retry_consumer("payouts", position=event.position, **BY)
 
     def resend(self, event: Committed) -> None:
         self.answer(event, resend=True)
@@ -42,7 +42,7 @@ class Desk(Payouts):
         return events
 
     def awaited(self) -> list[int | None]:
-        return [each.waits_for for each in self.admin.status().cursors[0].skipped]
+        return [each.waits_for for each in self.admin.status().cursors[0].parked]
 
-    def skipped(self) -> list[str]:
-        return [each.action for cursor in self.admin.status().cursors for each in cursor.skipped]
+    def parked(self) -> list[str]:
+        return [each.action for cursor in self.admin.status().cursors for each in cursor.parked]

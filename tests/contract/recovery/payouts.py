@@ -35,12 +35,12 @@ class Payouts:
     def recover(self, cursor: int | str = "payouts", **options: Any) -> Settled:
         return self.j.recover(cursor, intents=self.intents, **options)
 
-    def skip_and_rewind(self, seller: str) -> int:
-        """Leave a skipped sale ahead of the cursor, and all earlier sales unpaid."""
+    def park_and_rewind(self, seller: str) -> int:
+        """Leave a parked sale ahead of the cursor, and all earlier sales unpaid."""
         self.recover(start="end")
         (position,) = self.sell(seller)
         self.during[seller] = raising(NotPerformed("no such account"))
         self.recover()
-        self.admin.skip_event("payouts", position, **BY)
+        self.admin.park_event("payouts", position, **BY)
         self.admin.move_cursor("payouts", 0, force=True, **BY)
         return position

@@ -52,6 +52,6 @@ class Shop:
         return self.admin.status().cursors[0]
 
     def retry(self, position: int) -> str:
-        assert self.admin.retry_consumer("orders", skipped=position, **BY)
+        assert self.admin.retry_consumer("orders", position=position, **BY)
         wait_until(lambda: self.status().actions[-1].action != "retry")
         return self.status().actions[-1].action

@@ -124,11 +124,11 @@ def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, st
     positions = [bank.append(f"{customer} charge", NotPerformed("frozen")) for customer in CUSTOMERS]
     for position in positions:
         bank.recover()
-        bank.admin.skip_event("bank", position, **BY)
+        bank.admin.park_event("bank", position, **BY)
     for customer, position in reversed(list(zip(CUSTOMERS, positions, strict=True))):  # None waits for an earlier one.
         bank.errors[f"{customer} charge"] = NotPerformed("frozen") if state == "not performed" else TimeoutError()
         for _ in range(2 if state == "uncertain" else 1):
-            bank.admin.retry_consumer("bank", skipped=position, **BY)
+            bank.admin.retry_consumer("bank", position=position, **BY)
             bank.recover()
 
     with bank.consumer():

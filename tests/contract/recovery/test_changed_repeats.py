@@ -130,9 +130,9 @@ def test_changed_batch_stops_and_the_advice_pays_everyone_once(payroll: Payroll,
     assert (status.needs_operator, status.cursors[0].reason) == (True, "changed")
     assert (payroll.lookups, list(payroll.j.effects())) == (0, [])
 
-    assert "skip and dismiss the changed events" in str(status.cursors[0].advice)
+    assert "park and dismiss the changed events" in str(status.cursors[0].advice)
     while stop := payroll.recover():
-        payroll.admin.skip_event("wages", stop.position, **BY)
+        payroll.admin.park_event("wages", stop.position, **BY)
         payroll.admin.dismiss_event("wages", stop.position, **BY)
     payroll.admin.release(["wages"], **BY)
     payroll.j.execute(pay, sorted(set(names) - set(payroll.paid)), key="may, the rest")

@@ -134,7 +134,7 @@ def test_deleting_the_cursor_ends_the_consumer_with_an_error(j: Journal) -> None
     assert (send.calls, j.cursors()) == ([("new",)], [])
 
 
-def test_event_that_does_not_decode_blocks_until_it_is_skipped(open_journal: Open) -> None:
+def test_event_that_does_not_decode_blocks_until_it_is_parked(open_journal: Open) -> None:
     with open_journal() as untyped:
         first, invalid, last = untyped.append_all("orders", [("1", 1), ("2", "two"), ("3", 3)])
     j = open_journal(events=int)

@@ -1,4 +1,4 @@
-"""Finding and skipping an event that ends its process. `SystemExit` stands in for the death."""
+"""Finding and parking an event that ends its process. `SystemExit` stands in for the death."""
 
 import sys
 from collections.abc import Callable
@@ -42,8 +42,8 @@ class Reports:
             with pytest.raises(SystemExit):
                 self.recover()
 
-    def skip(self, name: str) -> None:
-        self.admin.skip_event("exports", self.at[name], force=True, **BY)
+    def park(self, name: str) -> None:
+        self.admin.park_event("exports", self.at[name], force=True, **BY)
 
 
 def export(key: str, run: Callable[[], object]) -> Intent:
@@ -56,26 +56,26 @@ def reports(open_journal: Callable[..., Journal]) -> Reports:
 
 
 @pytest.mark.parametrize("culprit", ["intents", "lookup"])
-def test_force_skips_an_event_that_saves_no_failure(reports: Reports, culprit: str) -> None:
+def test_force_parks_an_event_that_saves_no_failure(reports: Reports, culprit: str) -> None:
     reports.instead["huge"] = (
         sys.exit if culprit == "intents" else lambda: [Intent("huge", sys.exit, reconcile=sys.exit)]
     )
     reports.crash(2)
     with pytest.raises(ValueError, match="use force"):
-        reports.admin.skip_event("exports", reports.at["huge"], **BY)
+        reports.admin.park_event("exports", reports.at["huge"], **BY)
 
-    reports.skip("huge")
+    reports.park("huge")
     reports.recover()
 
     assert reports.done == ["first", "last"]
-    assert [each.op_id for each in reports.admin.status().cursors[0].skipped] == ["huge"]
+    assert [each.op_id for each in reports.admin.status().cursors[0].parked] == ["huge"]
 
 
 def test_retry_of_an_unread_event_runs_in_its_turn(reports: Reports) -> None:
     reports.instead["first"] = sys.exit
     reports.crash()
-    reports.skip("huge")
-    reports.admin.retry_consumer("exports", skipped=reports.at["huge"], **BY)
+    reports.park("huge")
+    reports.admin.retry_consumer("exports", position=reports.at["huge"], **BY)
     reports.instead.clear()
 
     reports.recover()
@@ -83,28 +83,28 @@ def test_retry_of_an_unread_event_runs_in_its_turn(reports: Reports) -> None:
     assert reports.done == ["first", "huge", "last"]
 
 
-def test_force_skips_only_unread_events_of_the_consumer(reports: Reports) -> None:
+def test_force_parks_only_unread_events_of_the_consumer(reports: Reports) -> None:
     reports.recover()
     other = reports.j.append("other", {}, op_id="other").position
     reports.j.append("reports", {}, op_id="unread")
 
     for position in (0, reports.at["last"], other - 1, other, other + 2):
         with pytest.raises(ValueError, match="not stopped"):
-            reports.admin.skip_event("exports", position, force=True, **BY)
+            reports.admin.park_event("exports", position, force=True, **BY)
 
 
-def test_saved_failure_limits_the_skip_until_a_dead_process_has_got_past_it(reports: Reports) -> None:
+def test_saved_failure_limits_the_park_until_a_dead_process_has_got_past_it(reports: Reports) -> None:
     reports.instead["huge"] = lambda: [export("huge", raising(NotPerformed("down")))]
     reports.recover()
     with pytest.raises(ValueError, match="not stopped"):
-        reports.skip("last")
+        reports.park("last")
     reports.instead["huge"] = lambda: [export("huge", dict), export("zip", sys.exit)]
     reports.crash(4)
     reports.j.close()
     reports.start()
     assert [(each.reason, each.key) for each in reports.admin.status().cursors] == [("crashing", "zip")]
 
-    reports.skip("huge")
+    reports.park("huge")
     reports.recover()
 
     assert reports.done == ["first", "last"]
@@ -122,11 +122,11 @@ def test_status_shows_a_failure_that_precedes_the_crash(reports: Reports, event:
     assert [(each.op_id, each.reason) for each in reports.admin.status().cursors] == [(event, reason)]
 
 
-def test_skipped_event_is_no_longer_crashing(reports: Reports) -> None:
+def test_parked_event_is_no_longer_crashing(reports: Reports) -> None:
     reports.instead["huge"] = lambda: [export("huge", sys.exit)]
     reports.crash(4)
 
-    reports.skip("huge")
+    reports.park("huge")
 
     assert not reports.admin.status().cursors[0].is_stuck
 

@@ -118,7 +118,7 @@ def test_cursor_does_not_pass_a_generator_that_was_interrupted(payroll: Payroll,
 
 
 @WORKERS
-@pytest.mark.parametrize("action", ["rewind", "skip", "resolve"])
+@pytest.mark.parametrize("action", ["rewind", "park", "resolve"])
 def test_operators_action_during_the_effect_is_not_undone(
     payroll: Payroll, shared: set[int], concurrency: int, action: str
 ) -> None:
@@ -133,8 +133,8 @@ def test_operators_action_during_the_effect_is_not_undone(
 
         if action == "rewind":
             payroll.admin.move_cursor("wages", 0, force=True, **BY)
-        elif action == "skip":
-            payroll.admin.skip_event("wages", payroll.positions["bob 1"], force=True, **BY)
+        elif action == "park":
+            payroll.admin.park_event("wages", payroll.positions["bob 1"], force=True, **BY)
         else:
             payroll.admin.resolve("ann 1", NotPerformed("it was not paid"), resend=True, **BY)
         slow.open()
@@ -142,7 +142,7 @@ def test_operators_action_during_the_effect_is_not_undone(
 
         if action == "rewind":
             wait_until(lambda: payroll.asked.count("cat 1") == 2)
-        elif action == "skip":
+        elif action == "park":
             assert payroll.positions["bob 1"] not in shared
         else:
             wait_until(lambda: "ann 1" in payroll.paid)

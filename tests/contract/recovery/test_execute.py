@@ -425,10 +425,10 @@ def test_order_is_either_shipped_or_refunded_if_two_workers_race(shop: Shop, rac
 
 
 @pytest.mark.parametrize("stock", ["restocked", "sold out"])
-def test_command_stores_nothing_if_its_event_is_skipped_meanwhile(shop: Shop, stock: str) -> None:
+def test_command_stores_nothing_if_its_event_is_parked_meanwhile(shop: Shop, stock: str) -> None:
     def intents(event: Committed) -> Iterator[Item]:
         if event.data == "placed":
-            shop.admin.skip_event("orders", 1, **BY)
+            shop.admin.park_event("orders", 1, **BY)
             yield Execute(reserve, event.stream, name="reserve", on_refused=unused())
 
     shop.set_stock(stock)

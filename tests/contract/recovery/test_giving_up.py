@@ -271,7 +271,7 @@ def test_resend_gets_one_more_attempt(badges: Badges) -> None:
 
     badges.recover()
     assert badges.sent == ["grant"] * 5
-    badges.admin.retry_consumer("doors", skipped=1, **BY)
+    badges.admin.retry_consumer("doors", position=1, **BY)
     badges.recover()
 
     assert (badges.sent, badges.get_effect().gave_up) == (["grant"] * 5, "GivenUp")
@@ -280,7 +280,7 @@ def test_resend_gets_one_more_attempt(badges: Badges) -> None:
 def test_event_does_not_inherit_the_period_of_a_shared_key(badges: Badges) -> None:
     badges.options = {**FOR_THREE_DAYS, "key": "account"}
     fail_daily(badges, 3)
-    badges.admin.skip_event("doors", 1, **BY)
+    badges.admin.park_event("doors", 1, **BY)
     badges.issue("badge-2")
 
     fail_daily(badges, 4)
@@ -354,13 +354,13 @@ def test_other_event_stops_at_a_key_that_has_given_up(badges: Badges) -> None:
     assert badges.sent == ["revoke"]
 
 
-def test_skipped_event_does_not_give_up(badges: Badges) -> None:
-    def skip_and_give_up() -> bool:
-        badges.admin.skip_event("doors", 1, **BY)
+def test_parked_event_does_not_give_up(badges: Badges) -> None:
+    def park_and_give_up() -> bool:
+        badges.admin.park_event("doors", 1, **BY)
         return True
 
     fail_daily(badges, 1)
-    badges.options["give_up_if"] = skip_and_give_up
+    badges.options["give_up_if"] = park_and_give_up
     badges.add_handler()
 
     badges.recover()
@@ -482,7 +482,7 @@ def test_resent_effect_accepts_the_result_of_its_lookup(badges: Badges) -> None:
     badges.admin.resolve(grant_key(), NotPerformed(), resend=True, **BY)
     badges.trouble = "lost"
     badges.recover()
-    badges.admin.retry_consumer("doors", skipped=1, **BY)
+    badges.admin.retry_consumer("doors", position=1, **BY)
 
     badges.recover()
 
@@ -507,7 +507,7 @@ def test_many_unwanted_effects_in_a_row_are_a_warning(badges: Badges, count: int
     badges.recover()
 
     status = badges.admin.status()
-    assert (status.unwanted_in_a_row, status.refused_in_a_row, status.needs_operator) == (warned, [], False)
+    assert (status.unwanted_in_a_row, status.failed_in_a_row, status.needs_operator) == (warned, [], False)
 
 
 def test_unwanted_effect_does_not_end_a_run_of_permanent_failures(badges: Badges) -> None:
@@ -518,7 +518,7 @@ def test_unwanted_effect_does_not_end_a_run_of_permanent_failures(badges: Badges
 
     badges.recover()
 
-    assert badges.admin.status().refused_in_a_row == ["grant"]
+    assert badges.admin.status().failed_in_a_row == ["grant"]
 
 
 # After a restore

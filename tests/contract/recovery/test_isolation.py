@@ -185,7 +185,7 @@ def test_event_with_work_but_no_order_stops_the_reading_while_earlier_streams_re
         del payroll.bank["ann"]
         payroll.wait_for("ann 1")
         assert payroll.paid == ["ann 1"]
-        payroll.admin.skip_event("wages", payroll.positions["tax 1"], **BY)
+        payroll.admin.park_event("wages", payroll.positions["tax 1"], **BY)
         payroll.wait_for("bob 1")
 
 
@@ -278,7 +278,7 @@ def test_no_event_starts_that_could_leave_too_many_in_doubt(payroll: Payroll, op
     with payroll.consumer(concurrency=2, retry=QUICK):  # The doubts outlast a restart.
         payroll.wait_for_failure("card3 1", 3)
         assert "mail 4" not in payroll.asked
-        payroll.admin.skip_event("wages", payroll.positions["card2 1"], force=True, **BY)
+        payroll.admin.park_event("wages", payroll.positions["card2 1"], force=True, **BY)
         payroll.wait_for("mail 4")
 
 

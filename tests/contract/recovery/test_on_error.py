@@ -100,12 +100,12 @@ def test_outage_of_the_journal_is_reported(j: Journal, errors: list[BaseExceptio
 
 def test_failed_resend_is_reported_once(j: Journal, errors: list[BaseException]) -> None:
     bug = Boom()
-    event = j.append("orders", "placed", op_id="skipped")
+    event = j.append("orders", "placed", op_id="parked")
     mail = Intent("mail", raising(NotPerformed()), idempotent=False)
     j.recover("mail", intents=lambda _: [mail], start="beginning")
     admin = Admin(Journal(j._handle))
-    admin.skip_event("mail", event.position, actor="ann", reason="no address")
-    admin.retry_consumer("mail", skipped=event.position, actor="ann", reason="found the address")
+    admin.park_event("mail", event.position, actor="ann", reason="no address")
+    admin.retry_consumer("mail", position=event.position, actor="ann", reason="found the address")
 
     consume_order(j, Stub(bug, []))
 

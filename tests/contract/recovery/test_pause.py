@@ -56,7 +56,7 @@ def test_pause_stops_the_next_effect_of_a_running_event_and_outlasts_a_restart(
 
 
 @pytest.mark.slow
-def test_blocked_streams_resends_and_a_startup_recover_wait_while_skips_work(payroll: Payroll) -> None:
+def test_blocked_streams_resends_and_a_startup_recover_wait_while_parks_work(payroll: Payroll) -> None:
     payroll.block_ann()
     with payroll.consumer():
         payroll.decline("cat 1")
@@ -68,7 +68,7 @@ def test_blocked_streams_resends_and_a_startup_recover_wait_while_skips_work(pay
         payroll.resend("cat 1")
         payroll.add("cat 2")
         payroll.admin.retry_consumer("wages", **BY)
-        payroll.admin.skip_event("wages", payroll.positions["ann 1"], **BY)
+        payroll.admin.park_event("wages", payroll.positions["ann 1"], **BY)
         stop = payroll.recover().stopped
         give_it_time(payroll)
         assert stop

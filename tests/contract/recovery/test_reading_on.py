@@ -209,11 +209,11 @@ def test_failure_that_recover_has_saved_is_cleared_as_soon_as_its_event_has_run(
             each.open()
 
 
-def test_reading_goes_past_a_skipped_event_while_an_earlier_one_runs(bank: Bank) -> None:
+def test_reading_goes_past_a_parked_event_while_an_earlier_one_runs(bank: Bank) -> None:
     bank.j.recover("bank", intents=bank.intents)
     slow = bank.hold("ann charge")
     bank.append("ann charge")
-    bank.admin.skip_event("bank", bank.append("bob charge"), force=True, **BY)
+    bank.admin.park_event("bank", bank.append("bob charge"), force=True, **BY)
     with bank.consumer():
         last = bank.append("cat charge")
         wait_until(lambda: bank.sent)
@@ -364,11 +364,11 @@ def test_event_that_ends_just_before_the_sleep_is_noticed(
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_queued_retry_leaves_the_cursor_where_it_is(bank: Bank, concurrency: int) -> None:
     bank.j.recover("bank", intents=bank.intents)
-    skipped = bank.append("ann charge")
-    bank.admin.skip_event("bank", skipped, force=True, **BY)
+    parked = bank.append("ann charge")
+    bank.admin.park_event("bank", parked, force=True, **BY)
     bank.append("bob charge")
     bank.j.recover("bank", intents=bank.intents)
-    bank.admin.retry_consumer("bank", skipped=skipped, **BY)
+    bank.admin.retry_consumer("bank", position=parked, **BY)
 
     with bank.consumer(concurrency=concurrency):
         bank.j.wait_for_cursor("bank", bank.append("cat charge"))

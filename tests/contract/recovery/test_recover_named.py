@@ -51,11 +51,11 @@ class Mailer:
         actions = [action]
         return self.recover(progress=lambda *_: actions and actions.pop()())
 
-    def skip_order(self, customer: str) -> int:
+    def park_order(self, customer: str) -> int:
         (position,) = self.order(customer)
         self.refuse(customer)
         self.recover()
-        self.admin.skip_event("mails", position, **BY)
+        self.admin.park_event("mails", position, **BY)
         return position
 
     def status(self) -> CursorStatus:
@@ -91,29 +91,29 @@ def test_progress_and_failure_are_saved_if_intents_raises(mailer: Mailer) -> Non
         mailer.recover(intents=Stub(mailer.intents, KeyError("address")))
 
     assert (mailer.status().kind, mailer.status().cursor) == ("recover", ann)
-    mailer.admin.skip_event("mails", bob, **BY)
+    mailer.admin.park_event("mails", bob, **BY)
     mailer.recover()
     assert mailer.sent == ["ann", "cy"]
 
 
-def test_skipped_event_outlasts_a_rewind_and_runs_on_request(mailer: Mailer) -> None:
-    ann = mailer.skip_order("ann")
+def test_parked_event_outlasts_a_rewind_and_runs_on_request(mailer: Mailer) -> None:
+    ann = mailer.park_order("ann")
     mailer.order("bob")
     mailer.admin.move_cursor("mails", 0, **BY)
     mailer.recover()
     assert mailer.sent == ["bob"]
 
-    mailer.admin.retry_consumer("mails", skipped=ann, **BY)
+    mailer.admin.retry_consumer("mails", position=ann, **BY)
 
     assert mailer.recover().ran == 1
-    assert (mailer.sent, mailer.status().skipped, mailer.status().is_running) == (["bob", "ann"], (), False)
+    assert (mailer.sent, mailer.status().parked, mailer.status().is_running) == (["bob", "ann"], (), False)
 
 
 @pytest.mark.parametrize("exits, result", [(2, "ran"), (3, "failed")])
 def test_retry_fails_once_it_has_ended_three_programs(path: Path, exits: int, result: str) -> None:
     with journal.open(path) as j:
-        position = Mailer(j).skip_order("ann")
-        Admin(j).retry_consumer("mails", skipped=position, **BY)
+        position = Mailer(j).park_order("ann")
+        Admin(j).retry_consumer("mails", position=position, **BY)
 
     def leave(_: Committed) -> list[Intent]:
         raise SystemExit
@@ -131,7 +131,7 @@ def test_retry_fails_once_it_has_ended_three_programs(path: Path, exits: int, re
 def test_call_leaves_a_retry_to_the_call_that_is_running_it(path: Path) -> None:
     with journal.open(path) as j:
         mailer = Mailer(j)
-        mailer.admin.retry_consumer("mails", skipped=mailer.skip_order("ann"), **BY)
+        mailer.admin.retry_consumer("mails", position=mailer.park_order("ann"), **BY)
 
         def intents(event: Committed) -> list[Intent]:
             return [*mailer.intents(event), Intent("copy", partial(mailer.send, "archive"), idempotent=False)]
@@ -139,7 +139,7 @@ def test_call_leaves_a_retry_to_the_call_that_is_running_it(path: Path) -> None:
         mailer.before["ann"] = partial(mailer.recover, intents=intents)
         mailer.recover(intents=intents)
 
-        assert (mailer.sent, mailer.status().skipped) == (["ann", "archive"], ())
+        assert (mailer.sent, mailer.status().parked) == (["ann", "archive"], ())
 
 
 def test_call_inside_its_own_effect_stops_there_and_is_not_stuck(path: Path, clock: Clock) -> None:

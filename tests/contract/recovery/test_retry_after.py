@@ -181,15 +181,15 @@ def test_remembered_delay_ends_early(open_journal: Open, cause: str) -> None:
 def test_queued_retry_runs_during_the_delay_and_does_not_end_it(open_journal: Open) -> None:
     j = open_journal()
     admin = Admin(Journal(j._handle))
-    mailers = {"skipped": Mailer(3600), "delayed": Mailer(3600)}
-    skipped = j.append("orders", 1, op_id="skipped").position
+    mailers = {"parked": Mailer(3600), "delayed": Mailer(3600)}
+    parked = j.append("orders", 1, op_id="parked").position
     j.append("orders", 2, op_id="delayed")
     recover = partial(j.recover, "receipts", intents=lambda event: mailers[event.op_id].intents(event))
     recover()
-    admin.skip_event("receipts", skipped, actor="eve", reason="later")
+    admin.park_event("receipts", parked, actor="eve", reason="later")
     recover()
 
-    admin.retry_consumer("receipts", skipped=skipped, actor="eve", reason="now")
+    admin.retry_consumer("receipts", position=parked, actor="eve", reason="now")
     recover()
 
     assert [len(mailer.called_at) for mailer in mailers.values()] == [2, 1]

@@ -329,10 +329,10 @@ def test_resend_whose_failure_is_handled_ends_as_its_compensations_do(
     agency.admin.resend_stream("trips", "trip-1", **BY)
 
     with consumer(agency, concurrency):
-        wait_until(lambda: all(each.action != "retry" for each in agency.admin.consumers()[0].skipped))
+        wait_until(lambda: all(each.action != "retry" for each in agency.admin.consumers()[0].parked))
 
     assert agency.requests[3:] == ["charge", "cancel-hotel", "cancel-flight"]
-    assert [each.key for each in agency.admin.consumers()[0].skipped] == ([key("cancel-flight")] if fails else [])
+    assert [each.key for each in agency.admin.consumers()[0].parked] == ([key("cancel-flight")] if fails else [])
 
 
 # The record decides a replay
@@ -410,7 +410,7 @@ def test_ten_handled_failures_in_a_row_raise_the_alarm_until_a_success(agency: A
         agency.decline()
     agency.recover()
     status = agency.admin.status()
-    assert (status.needs_operator, status.refused_in_a_row) == (True, ["charge"])
+    assert (status.needs_operator, status.failed_in_a_row) == (True, ["charge"])
 
     agency.order("trip-11")
     agency.recover()
@@ -436,7 +436,7 @@ def test_failed_compensation_keeps_its_event_until_that_is_dismissed(agency: Age
     agency.recover()
     clock.advance(2 * 86_400 * 10**9)
 
-    assert agency.j.forget_events("", older_than=DAY, past_refusals=True).events == 0
+    assert agency.j.forget_events("", older_than=DAY, past_failures=True).events == 0
     with pytest.raises(InvalidCompactionError, match="compensation that has failed"):
         agency.j.compact("trip-1", 1)
 

@@ -85,7 +85,7 @@ def test_stream_is_given_up_and_resent_in_order_without_touching_another(tenants
 
         assert resend(tenants) == (5, 0, 0)
 
-        wait_until(lambda: not tenants.status().skipped)
+        wait_until(lambda: not tenants.status().parked)
         assert (tenants.status().op_id, resend(tenants)) == ("bob-1", (0, 0, 0))
     assert (tenants.sent_to("ann"), tenants.sent_to("cyd")) == (ANN, ["cyd-1"])
 
@@ -150,7 +150,7 @@ def test_resend_ends_before_an_event_in_doubt(tenants: Tenants) -> None:
     tenants.append(*ANN)
     with tenants.running():
         tenants.wait_for(blocked=1, deferred=3)
-        tenants.admin.skip_event("hooks", tenants.at["ann-3"], force=True, **BY)
+        tenants.admin.park_event("hooks", tenants.at["ann-3"], force=True, **BY)
         tenants.catch_up()
         tenants.errors.clear()
 
@@ -161,12 +161,12 @@ def test_resend_ends_before_an_event_in_doubt(tenants: Tenants) -> None:
 
 
 @pytest.mark.slow
-def test_skipped_dismissed_and_refused_events_are_resent_together(tenants: Tenants) -> None:
+def test_parked_dismissed_and_refused_events_are_resent_together(tenants: Tenants) -> None:
     tenants.errors |= {"ann-1": NotPerformed("down"), "ann-2": ExpiredError(), "ann-4": ExpiredError()}
     tenants.append(*ANN)
     with tenants.running():
         tenants.wait_for(blocked=1, deferred=5)
-        tenants.admin.skip_event("hooks", tenants.at["ann-1"], **BY)
+        tenants.admin.park_event("hooks", tenants.at["ann-1"], **BY)
         tenants.catch_up()
         tenants.admin.dismiss_event("hooks", tenants.at["ann-4"], **BY)
         tenants.errors.clear()
@@ -238,7 +238,7 @@ def test_resends_that_fail_can_be_given_up_again(tenants: Tenants) -> None:
 
         assert give_up(tenants) == (5, 0, 0)
 
-        assert not tenants.wait_for(blocked=0).skipped
+        assert not tenants.wait_for(blocked=0).parked
         assert tenants.j.get_effect(("ann", 1, "ann-2", "post")) is None
 
 
@@ -350,7 +350,7 @@ def test_event_of_another_group_that_settles_meanwhile_is_not_given_up(
 ) -> None:
     def settle_second() -> None:
         tenants.errors.clear()
-        tenants.admin.retry_consumer("hooks", skipped=tenants.at["ann-2"], **BY)
+        tenants.admin.retry_consumer("hooks", position=tenants.at["ann-2"], **BY)
         tenants.wait_for(blocked=1)
 
     tenants.fail("ann")
@@ -409,12 +409,12 @@ def test_failed_retry_holds_up_only_the_retries_of_its_own_stream(tenants: Tenan
     for stream in ("ann", "bob"):
         tenants.admin.resend_stream("hooks", stream, **BY)
     tenants.recover()
-    assert [each.waits_for for each in tenants.status().skipped] == [None, tenants.at["ann-1"], tenants.at["ann-1"]]
+    assert [each.waits_for for each in tenants.status().parked] == [None, tenants.at["ann-1"], tenants.at["ann-1"]]
 
     with tenants.running():
         status = tenants.wait_for(blocked=2, deferred=3)
 
-    assert [each.waits_for for each in status.skipped] == [None, None, tenants.at["ann-1"]]
+    assert [each.waits_for for each in status.parked] == [None, None, tenants.at["ann-1"]]
     assert (status.op_id, status.is_stuck, status.waiting[0].retry_at) == ("ann-1", True, None)
     assert "Retry or dismiss it" in str(status.advice)
 

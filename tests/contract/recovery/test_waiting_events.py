@@ -288,9 +288,9 @@ def test_stop_neither_fails_nor_passes_the_events_that_it_interrupts(payroll: Pa
     assert (payroll.failures(), payroll.j.cursor("wages")) == ([], 0)
 
 
-def test_start_does_not_read_a_waiting_event_that_was_skipped(payroll: Payroll) -> None:
+def test_start_does_not_read_a_waiting_event_that_was_parked(payroll: Payroll) -> None:
     payroll.block_ann()
-    payroll.admin.skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
+    payroll.admin.park_event("wages", payroll.positions["ann 2"], force=True, **BY)
     ordered_by = Stub("all")
 
     with payroll.consumer(ordered_by=ordered_by):
@@ -413,8 +413,8 @@ def test_resend_that_is_refused_again_is_listed_and_frees_its_stream(payroll: Pa
         assert payroll.admin.retry_consumer("wages", **BY)
         payroll.wait_for("ann 2")
 
-    (skipped,) = payroll.admin.status().cursors[0].skipped
-    assert (skipped.action, skipped.key) == ("failed", "ann 1")
+    (parked,) = payroll.admin.status().cursors[0].parked
+    assert (parked.action, parked.key) == ("failed", "ann 1")
 
 
 def test_answer_for_an_uncertain_resend_frees_its_stream_at_once(payroll: Payroll) -> None:
@@ -533,7 +533,7 @@ def test_retry_that_was_marked_as_failed_holds_its_stream_without_attempts(payro
         assert (stop.position, payroll.asked) == (position, ["bob 1"])
 
         if action == "retry":
-            payroll.admin.retry_consumer("wages", skipped=position, **BY)
+            payroll.admin.retry_consumer("wages", position=position, **BY)
         elif action == "dismiss":
             payroll.admin.dismiss_event("wages", position, **BY)
         else:
@@ -561,8 +561,8 @@ def test_resend_after_the_cursor_goes_before_the_waiting_events_of_its_stream(pa
 def test_queued_resend_of_an_unread_event_runs_in_its_place(payroll: Payroll) -> None:
     payroll.recover()
     payroll.add("bob 1", "bob 2", "bob 3", "ann 1", "ann 2", "ann 3")
-    payroll.admin.skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
-    payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 2"], **BY)
+    payroll.admin.park_event("wages", payroll.positions["ann 2"], force=True, **BY)
+    payroll.admin.retry_consumer("wages", position=payroll.positions["ann 2"], **BY)
 
     finish(payroll, "several workers")
 
@@ -586,7 +586,7 @@ def test_single_worker_keeps_new_events_behind_a_resend_that_several_workers_hav
 # Other actions
 
 
-@pytest.mark.parametrize("action", ["skip", "retry", "retry all", "resolve"])
+@pytest.mark.parametrize("action", ["park", "retry", "retry all", "resolve"])
 def test_action_takes_effect_while_another_streams_call_hangs(payroll: Payroll, action: str) -> None:
     hanging = payroll.slow_down("bob")
     payroll.freeze("ann 1", error=TimeoutError() if action == "resolve" else RetryAfter(HOUR))
@@ -596,16 +596,16 @@ def test_action_takes_effect_while_another_streams_call_hangs(payroll: Payroll, 
     with payroll.consumer():
         payroll.wait_for_failure("ann 1")
         del payroll.bank["ann 1"]
-        if action == "skip":
-            payroll.admin.skip_event("wages", position, **BY)
+        if action == "park":
+            payroll.admin.park_event("wages", position, **BY)
         elif action == "resolve":
             payroll.admin.resolve("ann 1", NotPerformed("it was not paid"), **BY)
         else:
-            assert payroll.admin.retry_consumer("wages", skipped=position if action == "retry" else None, **BY)
+            assert payroll.admin.retry_consumer("wages", position=position if action == "retry" else None, **BY)
         wait_until(lambda: "ann 2" in payroll.paid)
         hanging.open()
 
-    assert payroll.paid == ([] if action == "skip" else ["ann 1"]) + ["ann 2", "bob 1"]
+    assert payroll.paid == ([] if action == "park" else ["ann 1"]) + ["ann 2", "bob 1"]
 
 
 def test_retry_that_is_requested_during_an_attempt_follows_that_attempt(payroll: Payroll) -> None:
@@ -614,7 +614,7 @@ def test_retry_that_is_requested_during_an_attempt_follows_that_attempt(payroll:
 
     with payroll.consumer():
         slow.wait_until_entered()
-        payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 1"], **BY)
+        payroll.admin.retry_consumer("wages", position=payroll.positions["ann 1"], **BY)
         payroll.catch_up()
         slow.open()
 
@@ -643,7 +643,7 @@ def test_resend_without_an_order_does_not_run_beside_itself_if_it_is_requested_a
         payroll.resend("ann 1")
         slow.wait_until_entered()
 
-        payroll.admin.retry_consumer("wages", skipped=payroll.positions["ann 1"], **BY)
+        payroll.admin.retry_consumer("wages", position=payroll.positions["ann 1"], **BY)
         payroll.catch_up()
         asked_meanwhile = payroll.asked.copy()
         slow.open()
@@ -667,7 +667,7 @@ def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:
 
     with payroll.consumer(concurrency=2):
         slow.wait_until_entered()
-        payroll.admin.retry_consumer("wages", skipped=payroll.positions["dan 1"], **BY)
+        payroll.admin.retry_consumer("wages", position=payroll.positions["dan 1"], **BY)
         payroll.catch_up()
         slow.open()
         payroll.wait_for_failure("dan 1")
@@ -676,9 +676,9 @@ def test_answer_goes_before_the_other_retries(payroll: Payroll) -> None:
 
 
 @pytest.mark.parametrize("form", [list, iter])
-@pytest.mark.parametrize("skipped", ["ann 1", "bob 1"])
-def test_running_event_starts_again_after_an_action_unless_that_skips_it(
-    payroll: Payroll, form: Callable[[Any], Iterable[Intent]], skipped: str
+@pytest.mark.parametrize("parked", ["ann 1", "bob 1"])
+def test_running_event_starts_again_after_an_action_unless_that_parks_it(
+    payroll: Payroll, form: Callable[[Any], Iterable[Intent]], parked: str
 ) -> None:
     def intents(event: Committed) -> Iterable[Intent]:
         return form([*payroll.intents(event), *([payroll.intent("ann tax")] if event.stream == "ann" else [])])
@@ -688,7 +688,7 @@ def test_running_event_starts_again_after_an_action_unless_that_skips_it(
     with payroll.consumer(intents=intents):
         for each in slow:
             each.wait_until_entered()
-        payroll.admin.skip_event("wages", payroll.positions[skipped], force=True, **BY)
+        payroll.admin.park_event("wages", payroll.positions[parked], force=True, **BY)
         payroll.add("cat 1")
         wait_until(lambda: "cat 1" in payroll.paid)
         for each in slow:
@@ -696,7 +696,7 @@ def test_running_event_starts_again_after_an_action_unless_that_skips_it(
         payroll.wait_for("ann 2")
 
     paid = [wage for wage in payroll.paid if "ann" in wage]
-    assert paid == (["ann 1", "ann 2", "ann tax"] if skipped == "ann 1" else ["ann 1", "ann tax", "ann 2"])
+    assert paid == (["ann 1", "ann 2", "ann tax"] if parked == "ann 1" else ["ann 1", "ann tax", "ann 2"])
     assert payroll.failures() == []
 
 
@@ -709,7 +709,7 @@ def test_answer_without_a_resend_does_not_send_a_refusal_that_the_consumer_has_p
     finish(payroll, "several workers")
 
     assert payroll.calls.count("cat 1") == 1
-    assert [each.op_id for each in payroll.admin.status().cursors[0].skipped] == ["cat 1"]
+    assert [each.op_id for each in payroll.admin.status().cursors[0].parked] == ["cat 1"]
 
 
 def test_answer_for_an_event_whose_end_was_not_saved_yet_runs_it_again(payroll: Payroll, races: Races) -> None:
@@ -739,7 +739,7 @@ def test_answers_of_the_program_leave_the_delay_between_attempts(payroll: Payrol
     assert payroll.calls == ["ann 1"]
 
 
-def test_skip_and_dismissal_ask_whether_the_consumer_has_passed_the_event(payroll: Payroll) -> None:
+def test_park_and_dismissal_ask_whether_the_consumer_has_passed_the_event(payroll: Payroll) -> None:
     payroll.block_ann()
     with payroll.consumer():
         payroll.freeze("cat 1")
@@ -748,23 +748,23 @@ def test_skip_and_dismissal_ask_whether_the_consumer_has_passed_the_event(payrol
     admin, positions = payroll.admin, payroll.positions
 
     with pytest.raises(ValueError, match="is not stopped at"):
-        admin.skip_event("wages", positions["bob 1"], force=True, **BY)
+        admin.park_event("wages", positions["bob 1"], force=True, **BY)
     with pytest.raises(ValueError, match="use force"):
-        admin.skip_event("wages", positions["ann 2"], **BY)
+        admin.park_event("wages", positions["ann 2"], **BY)
     assert not admin.dismiss_event("wages", positions["cat 1"], **BY)
-    assert not admin.retry_consumer("wages", skipped=positions["ann 2"], **BY)
+    assert not admin.retry_consumer("wages", position=positions["ann 2"], **BY)
 
 
-def test_skip_needs_force_only_for_the_events_own_doubt(payroll: Payroll) -> None:
+def test_park_needs_force_only_for_the_events_own_doubt(payroll: Payroll) -> None:
     payroll.block_ann(TimeoutError())
     with payroll.consumer():
         payroll.freeze("cat 1")
         payroll.add("cat 1")
         payroll.wait_for_failure("cat 1")
 
-    payroll.admin.skip_event("wages", payroll.positions["cat 1"], **BY)
+    payroll.admin.park_event("wages", payroll.positions["cat 1"], **BY)
     with pytest.raises(errors.EffectConflictError, match="may have happened"):
-        payroll.admin.skip_event("wages", payroll.positions["ann 1"], **BY)
+        payroll.admin.park_event("wages", payroll.positions["ann 1"], **BY)
 
 
 @pytest.mark.parametrize("removal", ["erase", "reset"])

@@ -144,7 +144,7 @@ def refused_by_hold(stream: str) -> Any:
 
 def test_restore_that_lost_nothing_ends_at_its_confirmation(service: Service) -> None:
     service.owe("ann")
-    service.admin.skip_event("payouts", 1, force=True, **BY)
+    service.admin.park_event("payouts", 1, force=True, **BY)
     service.admin.dismiss_event("payouts", 1, **BY)
     service.owe("bob")
 
@@ -266,7 +266,7 @@ def test_order_that_was_placed_again_under_a_new_id_needs_a_decision(service: Se
 
     assert (service.release(give_up=True), service.held) == (0, 1)
 
-    service.admin.skip_event("payouts", position, force=True, **BY)
+    service.admin.park_event("payouts", position, force=True, **BY)
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, ["ann"])
 
 
@@ -384,8 +384,8 @@ def test_timer_that_was_weeks_late_at_the_confirmation_holds_only_its_stream(ser
 # Lost decisions
 
 
-def skip_and_dismiss(service: Service, position: int) -> None:
-    service.admin.skip_event("payouts", position, force=True, **BY)
+def park_and_dismiss(service: Service, position: int) -> None:
+    service.admin.park_event("payouts", position, force=True, **BY)
     service.recover()
     service.admin.dismiss_event("payouts", position, **BY)
 
@@ -394,22 +394,22 @@ def skip_and_dismiss(service: Service, position: int) -> None:
 def test_payout_that_was_made_by_hand_is_not_sent(service: Service, is_in_backup: bool) -> None:
     if is_in_backup:
         service.owe("ann")
-    service.lose(lambda: skip_and_dismiss(service, service.owe("ann")))
+    service.lose(lambda: park_and_dismiss(service, service.owe("ann")))
     position = service.owe("ann")
 
     assert (service.recover(), service.release(), service.release(give_up=True), service.held) == ("ann", 0, 0, 1)
 
-    skip_and_dismiss(service, position)
+    park_and_dismiss(service, position)
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, [])
 
 
-def test_event_behind_a_held_one_can_be_skipped_again(service: Service) -> None:
+def test_event_behind_a_held_one_can_be_parked_again(service: Service) -> None:
     service.owe("ann")
     bob = service.owe("bob")
     service.lose(lambda: service.j.append("ann", "moved house", op_id="1"))
     service.recover()
 
-    service.admin.skip_event("payouts", bob, force=True, **BY)
+    service.admin.park_event("payouts", bob, force=True, **BY)
 
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, ["ann"])
 
@@ -420,7 +420,7 @@ def test_lost_decision_needs_the_name_of_its_stream(service: Service, decision: 
         service.j.append("other", "something", op_id="1")
         match decision:
             case "resend":
-                service.admin.retry_consumer("payouts", skipped=1, **BY)
+                service.admin.retry_consumer("payouts", position=1, **BY)
             case "timer cancellation":
                 service.admin.cancel_timer("ann", "bonus", **BY)
             case "erasure":
@@ -428,7 +428,7 @@ def test_lost_decision_needs_the_name_of_its_stream(service: Service, decision: 
             case "reset":
                 service.j.reset("ann")
 
-    skip_and_dismiss(service, service.owe("ann"))
+    park_and_dismiss(service, service.owe("ann"))
     service.j.schedule("ann", "owed", after=DAY, op_id="bonus")
     service.lose(decide)
     service.wait(2 * DAY)
@@ -594,7 +594,7 @@ def test_new_command_of_a_held_event_waits(service: Service) -> None:
     def intents(event: Committed) -> list[Execute]:
         return [Execute(note, "books", "owed", name="note")] if event.data == "owed" else []
 
-    service.lose(lambda: skip_and_dismiss(service, service.owe("ann")))
+    service.lose(lambda: park_and_dismiss(service, service.owe("ann")))
     service.owe("ann")
 
     assert (service.recover(intents), list(service.j.read("books"))) == ("ann", [])

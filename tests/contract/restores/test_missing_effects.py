@@ -181,7 +181,7 @@ def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dic
 
     position = admin.status().cursors[0].position
     assert position is not None
-    admin.skip_event("sales", position, force=True, **BY)
+    admin.park_event("sales", position, force=True, **BY)
     admin.resolve("k", NotPerformed("refunded"), **BY)
     admin.dismiss_event("sales", position, **BY)
     order(shop, **options)

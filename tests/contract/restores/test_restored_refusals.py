@@ -169,7 +169,7 @@ def test_declined_charge_in_the_old_logs_is_not_accepted_from_a_trusted_lookup(s
 
     assert (outcome(shop), len(shop.sent)) == (("uncertain", "found-after-refusal", "declined charge"), 1)
     (effect,) = Admin(shop.j).attention()
-    assert effect.is_found_after_refusal
+    assert effect.is_found_after_failure
 
 
 def test_refusal_in_doubt_is_listed_as_started_until_it_is_redone(shop: Shop) -> None:

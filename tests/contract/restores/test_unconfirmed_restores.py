@@ -140,7 +140,7 @@ def test_running_consumer_keeps_a_resend_until_the_confirmation(shop: Shop, conc
     with shop.j.consumer("orders", intents=lambda _: [mail], stream="order-7", concurrency=concurrency, retry=retry):
         wait_until(lambda: "reason='restored'" in shop.logs[0].read_text())
         shop.j.confirm_restored(without_logs=True)
-        wait_until(lambda: [(each.skipped, each.reason) for each in admin.status().cursors] == [((), None)])
+        wait_until(lambda: [(each.parked, each.reason) for each in admin.status().cursors] == [((), None)])
 
     assert send.count == 2
 

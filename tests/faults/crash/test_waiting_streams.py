@@ -108,8 +108,8 @@ def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
     worker = processes.start(consume, location, payments, without_tenants)
     wait_until_waiting(j, ("gone/charge", "error", 1), ("eve/charge", "error", 1))
     worker.kill()
-    admin.skip_event(NAME, poison, **BY)
-    admin.retry_consumer(NAME, skipped=poison, **BY)
+    admin.park_event(NAME, poison, **BY)
+    admin.retry_consumer(NAME, position=poison, **BY)
 
     for number in range(2):  # The kill above was the first death.
         append(j, f"gone/mail {number}")  # A start saves this as waiting, with the next failure of its stream.
@@ -124,13 +124,13 @@ def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
 
     def is_given_up() -> bool:
         assert worker.poll() is None
-        return [each.action for each in admin.status().cursors[0].skipped] == ["failed"]
+        return [each.action for each in admin.status().cursors[0].parked] == ["failed"]
 
     wait_until(is_given_up)
     wait_for_event(j, append(j, "bob/refund"))
     assert "eve/refund" not in payments.sent()
 
-    admin.retry_consumer(NAME, skipped=poison, **BY)  # This starts the count again, so the event gets another attempt.
+    admin.retry_consumer(NAME, position=poison, **BY)  # This starts the count again, so the event gets another attempt.
     if intents is die_in_effect:
         worker.receive()
         worker.send("crash")
@@ -144,8 +144,8 @@ def test_deaths_between_the_attempts_of_a_resend_do_not_count_against_it(
     worker = processes.start(consume, location, payments, die_in_intents)
     wait_until_waiting(j, ("gone/charge", "error", 1))
     worker.kill()
-    admin.skip_event(NAME, failing, **BY)
-    admin.retry_consumer(NAME, skipped=failing, **BY)
+    admin.park_event(NAME, failing, **BY)
+    admin.retry_consumer(NAME, position=failing, **BY)
 
     for attempt in range(2, 6):
         worker = processes.start(consume, location, payments, die_in_intents)
@@ -153,7 +153,7 @@ def test_deaths_between_the_attempts_of_a_resend_do_not_count_against_it(
         wait_for_event(j, append(j, f"bob/charge {attempt}"))
         worker.kill()
 
-    assert [each.action for each in admin.status().cursors[0].skipped] == ["retry"]
+    assert [each.action for each in admin.status().cursors[0].parked] == ["retry"]
 
 
 def hang_until_told(payments: Payments, event: Committed) -> list[Intent]:

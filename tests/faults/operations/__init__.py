@@ -2,7 +2,7 @@
 
 - `deployments` changes the service's code by stop and start, rolling, and with a rollback.
 - `permanent_failures` declines a charge after attempts whose outcome is unknown.
-- `repairs` skips, resolves, retries, dismisses and deletes the events of a failing consumer.
+- `repairs` parks, resolves, retries, dismisses and deletes the events of a failing consumer.
 - `restores` loses the latest records, by restoring a backup or by failing over, and releases the held streams.
 
 Each campaign is judged by the ledger of its provider. Apart from the documented limits, no effect may be duplicated,

@@ -232,8 +232,8 @@ def test_failover_under_load_holds_only_the_customers_who_lost_an_order_and_char
     # The provider shows that the remaining customers have paid, so the operator dismisses their second orders.
     for loss in operator.status()["lost"]:
         if loss["kind"] == "other event":
-            operator.command("skip", "billing", loss["position"], "--force")
-            operator.command("skip", "billing", loss["position"], "--dismiss")
+            operator.command("park", "billing", loss["position"], "--force")
+            operator.command("dismiss", "billing", loss["position"])
     assert "the restore has ended" in operator.command("store release", *reorder_early)
     shop.wait_until_settled()
     assert operator.status()["missing_effects"] == len(silent + reorder_early)

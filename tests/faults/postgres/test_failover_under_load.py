@@ -114,7 +114,7 @@ def operate(j: Journal, provider: Provider, decisions: Counter[str]) -> bool:
     changed = [waiting for each in consumers for waiting in each.waiting if waiting.reason == "changed"]
     for waiting in changed:
         (event,) = j.read(waiting.stream)
-        admin.skip_event("command", event.position, force=True, **BY)
+        admin.park_event("command", event.position, force=True, **BY)
         admin.dismiss_event("command", event.position, **BY)
         if have_ended(provider, [event.data.order]):
             decisions["declined"] += 1

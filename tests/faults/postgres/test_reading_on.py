@@ -186,27 +186,27 @@ def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
             raise KeyError(event.stream)
         return [Intent("old key", lose_reply, idempotent=3600)]
 
-    def skipped() -> list[tuple[str, object]]:
-        return [(each.action, each.key) for each in admin.status().cursors[0].skipped]
+    def parked() -> list[tuple[str, object]]:
+        return [(each.action, each.key) for each in admin.status().cursors[0].parked]
 
     with open_with("sync", proxy.url) as j:
         admin, ann, bob = Admin(j), append(j, "ann/charge"), append(j, "bob/charge")
         assert j.recover(NAME, intents=old_intents, start="beginning").stopped
         for position in (ann, bob):
-            admin.skip_event(NAME, position, force=True, **signed)
+            admin.park_event(NAME, position, force=True, **signed)
         fail_over = copy_server("replica")
         admin.resolve("old key", Accepted(None), **signed)
 
         with payments.consumer(j, concurrency=concurrency):
-            admin.retry_consumer(NAME, skipped=bob, **signed)
-            wait_until(lambda: len(skipped()) == 1)
+            admin.retry_consumer(NAME, position=bob, **signed)
+            wait_until(lambda: len(parked()) == 1)
             fail_over()
             j.confirm_restored(without_logs=True, trust_lookups=True)
-            admin.retry_consumer(NAME, skipped=ann, **signed)
-            wait_until(lambda: admin.status().cursors[0].waiting or ("retry", "old key") not in skipped())
+            admin.retry_consumer(NAME, position=ann, **signed)
+            wait_until(lambda: admin.status().cursors[0].waiting or ("retry", "old key") not in parked())
 
         assert payments.sent() == ["bob/charge"]
-        assert [key for _, key in skipped()] == ["old key", None]
+        assert [key for _, key in parked()] == ["old key", None]
 
 
 def consume(api: str, url: str, payments: Payments) -> list[str]:

@@ -75,7 +75,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[
 
 
 @WORKERS
-@pytest.mark.parametrize("action", ["pause", "skip"])
+@pytest.mark.parametrize("action", ["pause", "park"])
 def test_event_from_the_copy_starts_no_effect_after_an_operators_action(
     payroll: Payroll, other: Journal, concurrency: int, action: str
 ) -> None:
@@ -94,7 +94,7 @@ def test_event_from_the_copy_starts_no_effect_after_an_operators_action(
         if action == "pause":
             Admin(other).pause("wages", **BY)
         else:
-            Admin(other).skip_event("wages", payroll.positions["ann 2"], force=True, **BY)
+            Admin(other).park_event("wages", payroll.positions["ann 2"], force=True, **BY)
         planning.open()
 
         if action == "pause":

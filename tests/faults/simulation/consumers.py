@@ -243,11 +243,11 @@ class ConsumerSimulation(EffectSimulation):
             if ctx.unsent or ctx.postponed or process in self.audit.excused:
                 process.kill()
         end = self.steps + UNBLOCKING_STEPS_MAX
-        while self.waiting.skipped or any(row.position > self.waiting.row.cursor for row in self.events()):
+        while self.waiting.parked or any(row.position > self.waiting.row.cursor for row in self.events()):
             self.check(self.steps < end, "blocked event never ran")
             self.clock_offset += 100  # This ends a grace period.
             self.confirm()
-            self.tenants.retry_skipped()
+            self.tenants.retry_parked()
             self._consume()
             for _ in range(ATTENDANCE_STEPS):
                 self.checked_step()

@@ -70,11 +70,11 @@ class Tenants:
         for outage in self._outages.values():
             outage.clear()
 
-    def retry_skipped(self) -> None:
-        """Ask for a retry of each skipped event that has none queued."""
-        for position, action in self._sim.waiting.skipped.items():
+    def retry_parked(self) -> None:
+        """Ask for a retry of each parked event that has none queued."""
+        for position, action in self._sim.waiting.parked.items():
             if action != "retry":
-                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, skipped=position))
+                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, position=position))
 
     def _break(self) -> None:
         tenant = self._sim.random.choice(TENANTS)
@@ -87,19 +87,19 @@ class Tenants:
         self._sim.log(f"{tenant} works")
 
     def _operate(self) -> None:
-        """Act on an event that has failed or was skipped, or sometimes on any."""
+        """Act on an event that has failed or was parked, or sometimes on any."""
         sim = self._sim
-        listed = [*sim.waiting.failed, *sim.waiting.skipped]
+        listed = [*sim.waiting.failed, *sim.waiting.parked]
         events = [event for event in sim.events() if event.position in listed or sim.chance(0.05)]
         if not events:
             return
         event = sim.random.choice(events)
         position = event.position
-        match sim.random.choice(("skip", "retry", "retry", "answer", "answer", "end the delays")):
-            case "skip":
-                self._act(f"skip {position}", partial(Admin.skip_event, name=CURSOR, position=position, force=True))
+        match sim.random.choice(("park", "retry", "retry", "answer", "answer", "end the delays")):
+            case "park":
+                self._act(f"park {position}", partial(Admin.park_event, name=CURSOR, position=position, force=True))
             case "retry":
-                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, skipped=position))
+                self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, position=position))
             case "answer":
                 for provider in sim.providers_of(event.record):
                     self._answer(provider)

@@ -24,7 +24,7 @@ DEFERRED: Final = "events that waited behind those"
 RAN_PAST: Final = "effects started past a blocked event"
 AT_LIMIT: Final = "times that the limit was reached"
 BREAKER_OPENED: Final = "times that the circuit breaker opened"
-RESENT: Final = "effects started for a skipped event"
+RESENT: Final = "effects started for a parked event"
 COUNTS: Final = (BLOCKED, DEFERRED, RAN_PAST, AT_LIMIT, BREAKER_OPENED, RESENT)
 
 
@@ -33,14 +33,14 @@ class Waiting:
 
     Attributes:
         failed: The row of each failed event that the consumer has not passed, or whose retry is queued.
-        skipped: The last action on each event that only a retry may run.
+        parked: The last action on each event that only a retry may run.
         timed_out: The intents of the consumers with several workers whose `run` has ended without an answer.
     """
 
     def __init__(self, sim: ConsumerSimulation) -> None:
         self.row = CursorRow(0, None, 0)
         self.failed: dict[int, FailedRow] = {}
-        self.skipped: dict[int, str] = {}
+        self.parked: dict[int, str] = {}
         self.timed_out: set[StoredEffectEvent] = set()
         self._sim = sim
         self._seen_waiting: set[int] = set()
@@ -50,7 +50,7 @@ class Waiting:
         """Check that the cursor and `read_through` have passed no event that still has to run."""
         sim, old_row, old_failed = self._sim, self.row, self.failed
         self.row = read_row(sim.store, CURSOR) or CursorRow(0, None, 0)
-        self.skipped = self._read_skipped()
+        self.parked = self._read_parked()
         waiting = set(deferred.read_positions(sim.store, DEFERRED_EVENTS, CURSOR))
         for event in sim.events(self.row.cursor):
             sim.check(self._is_done(event), "saved cursor is past an unsettled effect", event.position)
@@ -68,22 +68,22 @@ class Waiting:
     def check_intent(self, intent: StoredEffectEvent) -> None:
         """Check an intent that was just committed in the cursor's name."""
         sim, position = self._sim, intent.event_position
-        skipped = self._read_skipped()
-        sim.check(skipped.get(position, "retry") == "retry", "skipped event was started", position)
+        parked = self._read_parked()
+        sim.check(parked.get(position, "retry") == "retry", "parked event was started", position)
         self.check_order(position)
         row = read_row(sim.store, CURSOR)
         if row is not None and row.read_through is not None:
             for event in self._earlier_in_stream(position):
-                holds_group = skipped.get(event.position) in ("retry", "failed") and not self._has_settled(event)
+                holds_group = parked.get(event.position) in ("retry", "failed") and not self._has_settled(event)
                 sim.check(not holds_group, "event started ahead of a retry in its stream", position, event.position)
         sim.coverage[RAN_PAST] += min(self.failed, default=position) < position
-        sim.coverage[RESENT] += position in skipped
+        sim.coverage[RESENT] += position in parked
 
     def check_order(self, position: int) -> None:
-        """Check that each earlier event of an event's stream has settled or was skipped."""
-        skipped = self._read_skipped()
+        """Check that each earlier event of an event's stream has settled or was parked."""
+        parked = self._read_parked()
         for event in self._earlier_in_stream(position):
-            is_done = event.position in skipped or self._has_settled(event)
+            is_done = event.position in parked or self._has_settled(event)
             self._sim.check(is_done, "event started ahead of an earlier one of its stream", position, event.position)
 
     def check_in_doubt_limit(
@@ -125,13 +125,13 @@ class Waiting:
             coverage[AT_LIMIT] += counts.is_at_limit and not (old.waiting and old.waiting.is_at_limit)
             coverage[BREAKER_OPENED] += counts.is_breaker_open and not (old.waiting and old.waiting.is_breaker_open)
 
-    def _read_skipped(self) -> dict[int, str]:
+    def _read_parked(self) -> dict[int, str]:
         last = {each.position: each.action for each in read_actions(self._sim.store, CURSOR) if each.stream}
         return {position: action for position, action in last.items() if position and action != "ran"}
 
     def _has_to_run(self, position: int) -> bool:
-        if position in self.skipped:
-            return self.skipped[position] == "retry"
+        if position in self.parked:
+            return self.parked[position] == "retry"
         return not deferred.has_passed(self._sim.store, CURSOR, self.row, position)
 
     def _earlier_in_stream(self, position: int) -> list[Row[OperationRecord]]:
@@ -139,7 +139,7 @@ class Waiting:
         return [event for event in self._sim.events(position - 1) if event.record.stream == stream]
 
     def _is_done(self, event: Row[OperationRecord]) -> bool:
-        return event.position in self.skipped or self._has_settled(event)
+        return event.position in self.parked or self._has_settled(event)
 
     def _has_settled(self, event: Row[OperationRecord]) -> bool:
         """Return whether each effect of an event has ever settled. An operator may have changed one since."""

@@ -110,7 +110,7 @@ def assert_agreement(shop: Shop, state: str, *, is_in_status: bool) -> None:
         ("found-after-refusal", lambda shop: lose_charge(shop, DeclinedError(), Stub("ch_1")), True),
         ("found-after-restore", lambda shop: lose_charge(shop, NotPerformed("no"), Stub("ch_1")), True),
         ("result-lost", lambda shop: lose_charge(shop, "ch_1"), True),
-        ("result-rejected", lambda shop: charge(shop, object()), True),
+        ("proof-rejected", lambda shop: charge(shop, object()), True),
     ],
 )
 def test_state_has_one_name_and_one_advice(

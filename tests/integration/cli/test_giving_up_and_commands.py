@@ -120,7 +120,7 @@ def test_nothing_lists_an_unwanted_effect(service: Service) -> None:
         assert status.startswith("No action required.\n")
         assert "charge" not in status
     assert all("charge" not in service.page(path) for path in ("/", "/effects?failed=1", "/consumer?name=checkout"))
-    assert service.metric("journal_consumer_refused_calls") == service.metric("journal_effects_unfinished") == 0
+    assert service.metric("journal_consumer_permanent_failures") == service.metric("journal_effects_unfinished") == 0
     service.run("resolve", service.shop.location, "--all", "--failed", "--error", "Unwanted", "--dry-run", status=1)
 
 
@@ -143,7 +143,7 @@ def test_effect_that_ran_out_of_time_stays_listed(service: Service) -> None:
 
     assert status.startswith("No action required: 1 permanent failure.")
     assert "GivenUp: it has failed for longer than give_up_after" in status
-    assert service.metric("journal_consumer_refused_calls") == 1
+    assert service.metric("journal_consumer_permanent_failures") == 1
     titles = re.findall("<strong>(Attempt.*|Gave up.*)</strong>", service.page("/effect", key=CHARGE))
     assert titles[-2:] == ["Attempt 2 failed", "Gave up, because it ran out of time"]
 
@@ -254,7 +254,7 @@ def test_unwanted_effect_neither_counts_for_nor_ends_a_run(service: Service, dec
     service.place(*TEN_ORDERS[:5], "cancelled", *TEN_ORDERS[5:declined])
     service.recover()
 
-    assert Admin(service.shop.j).status().refused_in_a_row == names
+    assert Admin(service.shop.j).status().failed_in_a_row == names
 
 
 def test_printed_commands_end_the_conflict_at_a_shared_key(service: Service) -> None:
@@ -272,13 +272,13 @@ def test_printed_commands_end_the_conflict_at_a_shared_key(service: Service) -> 
     assert service.shipped() == ["order-1", "order-2"]
 
 
-def test_conflict_at_a_handled_shared_key_offers_only_a_skip(service: Service) -> None:
+def test_conflict_at_a_handled_shared_key_offers_only_a_park(service: Service) -> None:
     service.options["charge"] |= {"key": ("account", "ann"), "on_permanent_failure": lambda _: []}
     service.place("cancelled", "order-2")
     service.recover()
 
     status = service.status(status=1)
-    service.run(*printed_command(status, "skip"))
+    service.run(*printed_command(status, "park"))
 
     assert "has made that final" in status
     assert service.recover().stopped is None
@@ -360,7 +360,7 @@ def test_status_shows_the_error_of_a_command(service: Service) -> None:
     service.recover()
 
     status = service.status(status=1)
-    service.run(*printed_command(status, "skip"))
+    service.run(*printed_command(status, "park"))
 
     assert "KeyError: 'sku'" in status
     assert "on_refused" not in status

@@ -88,7 +88,7 @@ def rotate(logs: Path) -> None:
 
 
 def work_through_incidents(receipts: Receipts, logger: Any, day: int) -> None:
-    """Let an operator resolve a mail that timed out, skip one that was refused, and compact a stream."""
+    """Let an operator resolve a mail that timed out, park one that was refused, and compact a stream."""
     with journal.open(receipts.location, logger=logger) as j:
         visit = j.append(f"visits-{day}", "bob", op_id="visit")
         slow = j.append("orders", "slow", op_id=f"slow-{day}")
@@ -99,7 +99,7 @@ def work_through_incidents(receipts: Receipts, logger: Any, day: int) -> None:
     command("resolve", receipts.location, key, "--accepted", "null", "--reason", "in the mail log")
 
     receipts.recover(logger=logger)
-    command("skip", receipts.location, "receipts", gone.position, "--reason", "no such mailbox")
+    command("park", receipts.location, "receipts", gone.position, "--reason", "no such mailbox")
     receipts.recover(logger=logger)
 
     command("store", "compact", receipts.location, visit.stream, "--through", visit.position, "--past-state")

@@ -219,7 +219,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             (0, ["resolve", j.path, "charge", "--uncertain", "--at", 6, "--reason", "asked by telephone"]),
             (0, ["store", "compact", j.path, "orders", "--through", 1]),
         ]
-        need_a_consumer = {"retry", "skip", "pause", "resume"}
+        need_a_consumer = {"retry", "park", "dismiss", "pause", "resume"}
         need_exclusive_access = {"store vacuum", "store move", "store migrate"}
         listed = {name for name, each in COMMANDS.items() if each.rich_help_panel != "PostgreSQL" and not each.hidden}
         tested = {" ".join(map(str, arguments[:words])) for _, arguments in commands for words in (1, 2)}

@@ -60,7 +60,7 @@ def test_nothing_lists_a_handled_failure_or_offers_to_resolve_it(agency: Agency,
     assert "resolve" not in shown
     assert "is never sent again" in effect_page
     assert 'method="post"' not in effect_page
-    assert metric(agency, "journal_consumer_refused_calls") == metric(agency, "journal_effects_unfinished") == 0
+    assert metric(agency, "journal_consumer_permanent_failures") == metric(agency, "journal_effects_unfinished") == 0
     agency.j.close()
     assert audit_findings(tmp_path / "trips", tmp_path / "old.log") == []
 

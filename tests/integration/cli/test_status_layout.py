@@ -49,9 +49,9 @@ def run_each_command(output: str, folder: Path) -> list[str]:
         (
             "uncertain_effect",
             "Action required: 1 uncertain effect, 1 stuck consumer.",
-            ["resolve", "skip", "skip", "resolve"],
+            ["resolve", "park", "dismiss", "resolve"],
         ),
-        ("outage", "Action required: 1 stuck consumer. 'hooks': TimeoutError: no answer", ["show", "skip"]),
+        ("outage", "Action required: 1 stuck consumer. 'hooks': TimeoutError: no answer", ["show", "park"]),
         ("failing_timer", "Action required: 1 failing timer.", ["cancel-timer"]),
         ("restore", "Action required: unconfirmed restore.", ["store"]),
     ],

@@ -101,30 +101,30 @@ def test_pause_is_shown_and_ended_with_the_printed_command(receipts: Receipts, t
         assert not status_of(j).is_paused
 
 
-def test_refused_address_is_skipped_and_runs_once_it_is_fixed(receipts: Receipts, terminal: Terminal) -> None:
+def test_refused_address_is_parked_and_runs_once_it_is_fixed(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order("gone", "ann")
     with receipts.running() as j:
         wait_until_stuck(j, "failed")
         assert metric(j, "journal_consumer_stuck", reason="failed") == 1
         output = terminal.status(receipts, 1)
         assert "may have happened" not in output
-        terminal.paste(output, "skip")
+        terminal.paste(output, "park")
         wait_until_current(j)
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
         assert metric(j, "journal_consumer_stuck", reason="failed") is None
-        assert metric(j, "journal_consumer_skipped_events") == 1
+        assert metric(j, "journal_consumer_parked_events") == 1
 
         receipts.refused.clear()
         terminal.paste(terminal.status(receipts, 0), "retry")
-        wait_until(lambda: not status_of(j).skipped)
+        wait_until(lambda: not status_of(j).parked)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
 
 
-def test_event_that_cannot_be_decoded_is_skipped(receipts: Receipts, terminal: Terminal) -> None:
+def test_event_that_cannot_be_decoded_is_parked(receipts: Receipts, terminal: Terminal) -> None:
     receipts.order(7, "ann")
     with receipts.running() as j:
         wait_until_stuck(j, "error")
-        terminal.paste(terminal.status(receipts, 1), "skip")
+        terminal.paste(terminal.status(receipts, 1), "park")
         wait_until_current(j)
         assert "'order-7' in stream" in terminal.status(receipts, 0)
         assert (recorded(j), receipts.done) == (SHIPPED, [*SHIPPED])
@@ -135,7 +135,7 @@ def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(receipts:
     with receipts.hanging() as pid:
         output = terminal.status(receipts, 1)
         assert f":{pid}\n" in output
-        assert "    journal skip" not in output
+        assert "    journal park" not in output
     with receipts.running() as j:
         wait_until_stuck(j, "uncertain")
         assert "later effects" in terminal.paste(terminal.status(receipts, 1), "resolve", "no\nnot in the mail log\n")
@@ -157,15 +157,15 @@ def test_abandoned_cursor_is_previewed_and_deleted(receipts: Receipts, terminal:
         assert recorded(j) == {}
 
 
-@pytest.mark.parametrize("is_skipped", [False, True])
-def test_resolve_warns_only_if_later_effects_can_run(tmp_path: Path, is_skipped: bool) -> None:
+@pytest.mark.parametrize("is_parked", [False, True])
+def test_resolve_warns_only_if_later_effects_can_run(tmp_path: Path, is_parked: bool) -> None:
     receipts = Receipts(tmp_path)
     receipts.order("slow")
     with receipts.running() as j:
         wait_until_stuck(j, "uncertain", "unresolved")
-    if is_skipped:
-        assert run("skip", tmp_path, "receipts", 1, "--reason=x").exit_code == 2
-        assert run_json("skip", tmp_path, "receipts", 1, "--reason=x", "--force") == [
+    if is_parked:
+        assert run("park", tmp_path, "receipts", 1, "--reason=x").exit_code == 2
+        assert run_json("park", tmp_path, "receipts", 1, "--reason=x", "--force") == [
             {"consumer": "receipts", "position": 1}
         ]
 
@@ -174,7 +174,7 @@ def test_resolve_warns_only_if_later_effects_can_run(tmp_path: Path, is_skipped:
     with receipts.running() as j:
         wait_until_current(j)
     assert result.exit_code == 0
-    assert ("later effects" in result.stderr) == ("ship slow" in receipts.done) == (not is_skipped)
+    assert ("later effects" in result.stderr) == ("ship slow" in receipts.done) == (not is_parked)
 
 
 def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_path: Path) -> None:
@@ -199,13 +199,13 @@ def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_pa
         ("retry receipts --stream=orders --reason=x", 2, "--resend"),
         ("retry receipts --force --reason=x", 2, "--resend"),
         ("retry receipts --stream=orders --resend --reason=x", 1, "permanently failed event"),
-        ("skip receipts --stream=orders --reason=x", 2, "with --dismiss"),
-        ("skip receipts 1 --stream=orders --dismiss --reason=x", 2, "either a position"),
-        ("skip receipts 1 --dry-run", 2, "needs --stream"),
-        ("skip receipts --stream=orders --dismiss", 2, "--reason"),
-        ("skip receipts --stream=orders --dismiss --reason=x", 1, "no waiting event"),
+        ("dismiss receipts --reason=x", 2, "either a position"),
+        ("dismiss receipts 1 --stream=orders --reason=x", 2, "either a position"),
+        ("dismiss receipts 1 --dry-run", 2, "needs --stream"),
+        ("dismiss receipts --stream=orders", 2, "--reason"),
+        ("dismiss receipts --stream=orders --reason=x", 1, "no waiting event"),
         ("retry receipts --reason=x", 1, "no failed event"),
-        ("retry receipts 1 --reason=x", 1, "no failed or skipped event"),
+        ("retry receipts 1 --reason=x", 1, "no failed or parked event"),
     ],
 )
 def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, exit_code: int, message: str) -> None:
@@ -219,7 +219,7 @@ def test_command_that_does_not_apply_changes_nothing(tmp_path: Path, line: str, 
 
 
 @pytest.mark.parametrize("reason", ["failed", "unresolved", "uncertain"])
-def test_effect_that_may_have_happened_is_skipped_with_force(
+def test_effect_that_may_have_happened_is_parked_with_force(
     receipts: Receipts, terminal: Terminal, reason: str
 ) -> None:
     def send() -> None:
@@ -237,9 +237,9 @@ def test_effect_that_may_have_happened_is_skipped_with_force(
             Admin(j).retry_consumer("mail", actor="ann", reason="try again")
         wait_until_stuck(j, reason)
         output = terminal.status(receipts, 1)
-        assert "skip this event now and resolve the effect later" in output
-        terminal.paste(output, "skip")
-        assert [each.op_id for each in status_of(j).skipped] == ["order"]
+        assert "park this event now and resolve the effect later" in output
+        terminal.paste(output, "park")
+        assert [each.op_id for each in status_of(j).parked] == ["order"]
 
 
 def run_printed_resolve(location: Path | str) -> str:
@@ -278,7 +278,7 @@ def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_
         retry = journal.Retry(initial=3_600, maximum=3_600)
         consumer = BackgroundCall(lambda: j.consume("fees", intents=lambda _: [fee], start="beginning", retry=retry))
         wait_until(j.cursors)
-        wait_until_stuck(j, "result-rejected")
+        wait_until_stuck(j, "proof-rejected")
     consumer.result()
 
     run_printed_resolve(tmp_path)
@@ -300,7 +300,7 @@ def test_hung_direct_effect_is_resolved_after_its_process_is_stopped(receipts: R
     terminal.execute(["status", location], 0)
 
 
-def test_event_whose_intents_has_raised_for_a_week_is_skipped(tmp_path: Path, terminal: Terminal) -> None:
+def test_event_whose_intents_has_raised_for_a_week_is_parked(tmp_path: Path, terminal: Terminal) -> None:
     retry = journal.Retry(stuck_after=10**6, initial=365 * DAY, maximum=365 * DAY)
     with journal.open(tmp_path, clock=ManualClock(time.time_ns() - 8 * DAY * 10**9)) as j:
         tenants = Tenants(j)
@@ -309,7 +309,7 @@ def test_event_whose_intents_has_raised_for_a_week_is_skipped(tmp_path: Path, te
         with tenants.running(concurrency=1, retry=retry):
             wait_until(lambda: tenants.status().error)
 
-            terminal.paste(terminal.execute(["status", j.path], 1), "skip")
+            terminal.paste(terminal.execute(["status", j.path], 1), "park")
 
             terminal.execute(["status", j.path], 0)
 
@@ -333,7 +333,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_one_is_resent(tmp_pat
         tenants.append("bob-1", "ann-1", "bob-2", "ann-2")
         with tenants.running(retry=EAGER):
             tenants.wait_for(blocked=1_000, deferred=1_002)
-            Admin(j).retry_consumer("hooks", skipped=tenants.at["ann-1"], actor="eve", reason="look it up")
+            Admin(j).retry_consumer("hooks", position=tenants.at["ann-1"], actor="eve", reason="look it up")
             wait_until(lambda: tenants.status().is_stuck, is_expensive=True)
             overview = " ".join(status(exit_code=1).split())
             assert "1,000 streams, 1,002 events" in overview
@@ -344,7 +344,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_one_is_resent(tmp_pat
             del tenants.errors["ann"]
             terminal.paste(status("--stream=ann", exit_code=1), "resolve", "no\nnot in the provider's log\n")
             wait_until(lambda: "ann-2" in tenants.sent)
-            apply(status("--stream=bob", exit_code=0), "skip", "dismisses 2 events")
+            apply(status("--stream=bob", exit_code=0), "dismiss", "dismisses 2 events")
             tenants.wait_for(blocked=998)
             del tenants.errors["bob"]
             apply(status("--stream=bob", exit_code=0), "retry", "resends 2 events")
@@ -369,10 +369,10 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
             tenants.wait_for(blocked=2, deferred=3)
             output = terminal.execute(["status", j.path, f"--stream={HOSTILE}"], 0)
             assert "journal cursor" not in output
-            preview = printed_command(output[output.index("To preview dismissing") :], "skip")
+            preview = printed_command(output[output.index("To preview dismissing") :], "dismiss")
             assert "Nothing would be dismissed unless you force it (--force" in terminal.execute(preview, 0)
             assert "dismissed 0 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone"], 1)
-            terminal.paste(output, "skip")
+            terminal.paste(output, "park")
             second = tenants.at[f"{HOSTILE}-2"]
             wait_until(lambda: second in [each.position for each in tenants.status().waiting])
             assert "dismissed 2 of 2 events" in terminal.execute([*preview[:-1], "--reason=gone", "--force"], 0)
@@ -383,16 +383,16 @@ def test_printed_commands_concern_only_the_blocked_stream(receipts: Receipts, te
     assert tenants.sent == ["bob-1"]
 
 
-def test_status_offers_to_dismiss_a_failed_resend_instead_of_skipping_it(tmp_path: Path, terminal: Terminal) -> None:
+def test_status_offers_to_dismiss_a_failed_resend_instead_of_parking_it(tmp_path: Path, terminal: Terminal) -> None:
     with journal.open(tmp_path) as j:
         tenants = Tenants(j)
         tenants.fail("ann")
         tenants.append("ann-1")
         with tenants.running():
             tenants.wait_for(blocked=1)
-            terminal.paste(terminal.execute(["status", j.path], 0), "skip")
+            terminal.paste(terminal.execute(["status", j.path], 0), "park")
             tenants.catch_up()
             terminal.paste(terminal.execute(["status", j.path], 0), "retry")
             tenants.wait_for(blocked=1)
 
-            assert "has dismissed" in terminal.paste(terminal.execute(["status", j.path], 0), "skip")
+            assert "has dismissed" in terminal.paste(terminal.execute(["status", j.path], 0), "dismiss")

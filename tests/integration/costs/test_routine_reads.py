@@ -35,7 +35,7 @@ def test_idle_recover_and_status_do_not_grow_with_the_actions(
         costs = []
         for sellers in ("a", "bcdefghijk"):
             for event in map(payouts.sell, sellers):
-                admin.skip_event("payouts", event.position, force=True, actor="eve", reason="fraud")
+                admin.park_event("payouts", event.position, force=True, actor="eve", reason="fraud")
                 admin.dismiss_event("payouts", event.position, actor="eve", reason="fraud")
             costs.append(list(map(bytes_of_second_call, routines)))
 

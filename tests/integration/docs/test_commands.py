@@ -21,7 +21,7 @@ ALTERNATIVES = {
     "effects acknowledge": [["target", "--lost"]],
     "erase": [["--stream", "--effect"]],
     "resolve": [["target", "--all"], ["--accepted", "--as-found", "--uncertain", "--not-performed"]],
-    "skip": [["position", "--all", "--stream"]],
+    "dismiss": [["position", "--all", "--stream"]],
     "cursor": [["--to", "--delete"]],
     "store confirm-restored": [["--without-logs", "--logs"]],
     "store restore": [["path", "--mark"]],
@@ -122,12 +122,12 @@ class Incident(Invoices):
         """Cause the situation that a command is meant for."""
         if "--find" in wanted:
             self.j.effect("transfer", run=lambda: "TR-1")
-        if name in ("retry", "skip", "cursor"):
+        if name in ("retry", "park", "dismiss", "cursor"):
             self._fail_consumer()
-            if wanted & {"--dismiss", "--resend"}:
-                self.admin.skip_event("receipts", self.values["position"], actor="ann", reason="blocked")
-            if "--dismiss" in wanted and "--all" in wanted:  # This selects no event that was only skipped.
-                (key,) = (each.key for cursor in self.admin.status().cursors for each in cursor.skipped if each.key)
+            if name == "dismiss" or "--resend" in wanted:
+                self.admin.park_event("receipts", self.values["position"], actor="ann", reason="blocked")
+            if name == "dismiss" and "--all" in wanted:  # This selects no event that was only parked.
+                (key,) = (each.key for cursor in self.admin.status().cursors for each in cursor.parked if each.key)
                 self.admin.resolve(key, journal.NotPerformed("refused"), actor="ann", reason="checked")
         elif name.startswith("store "):
             self._prepare_store(name, wanted)

@@ -28,14 +28,14 @@ def shell(command: str) -> str:
     return subprocess.check_output(["bash", "-c", command], input="", text=True, timeout=120)
 
 
-def test_skipped_event_lets_others_pass_and_runs_after_a_fix() -> None:
+def test_parked_event_lets_others_pass_and_runs_after_a_fix() -> None:
     write_files(INCIDENTS)
-    skip, answers, *_ = read_blocks(INCIDENTS)
+    park, answers, *_ = read_blocks(INCIDENTS)
     retry, _dismiss = answers.text.splitlines()
     with pytest.raises(subprocess.CalledProcessError):
         shell("python pay.py ann five")
 
-    run_commands(skip)
+    run_commands(park)
     assert shell("python pay.py bob 700") == "paid bob 700\ndone\n"
 
     edit("pay.py", "int(event.data)", "int(event.data.replace('five', '5'))")

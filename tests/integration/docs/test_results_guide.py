@@ -86,16 +86,16 @@ def test_cancellation_waits_if_the_refusal_has_followed_a_timeout(j: journal.Jou
         recover(j)
 
 
-def test_cancellation_waits_for_a_skipped_order(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
+def test_cancellation_waits_for_a_parked_order(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
     Path("down").touch()
     j.append("7", "cancelled", op_id="cancellation")
     recover(j)
-    Admin(j).skip_event("machines", 1, force=True, actor="ann", reason="down")
+    Admin(j).park_event("machines", 1, force=True, actor="ann", reason="down")
     with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
 
     Path("down").unlink()
-    Admin(j).retry_consumer("machines", skipped=1, actor="ann", reason="up")
+    Admin(j).retry_consumer("machines", position=1, actor="ann", reason="up")
 
     assert recover(j).stopped is None
     assert capfd.readouterr().out == PUBLISHED_AND_DESTROYED
@@ -128,7 +128,7 @@ def test_ten_declined_trips_raise_the_alarm(j: journal.Journal) -> None:
 
     j.recover(1, intents=importlib.import_module("trips").trip)
 
-    assert Admin(j).status().refused_in_a_row == ["charge"]
+    assert Admin(j).status().failed_in_a_row == ["charge"]
 
 
 def test_cancelled_stay_is_undone_without_an_apology(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:

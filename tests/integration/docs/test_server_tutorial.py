@@ -159,8 +159,8 @@ def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
         assert client.put("/orders/6/checkout").status_code == 202
         wait_until(lambda: "too expensive" in cli.run("status", "disk1/shop.journal").stdout, is_expensive=True)
 
-        skipped = cli.run("skip", "disk1/shop.journal", "payments", bad_position, "--reason", "invalid")
-        assert skipped.exit_code == 0, skipped.stderr
+        parked = cli.run("park", "disk1/shop.journal", "payments", bad_position, "--reason", "invalid")
+        assert parked.exit_code == 0, parked.stderr
         wait_for_consumer()
 
     assert read("charges.txt") == "order-6 700\n"

@@ -72,13 +72,13 @@ def test_declined_charge_is_reported_and_final() -> None:
         assert [charge.reason for charge in j.effects()] == ["handled"]
 
 
-def test_skipped_charge_is_not_reported_as_paid() -> None:
+def test_parked_charge_is_not_reported_as_paid() -> None:
     payments = import_module("payments")
     payments.bank.fail_next(journal.NotPerformed)
     with journal.open(JOURNAL) as j:
         event = j.append("order-7", "placed", op_id="placed")
         j.recover("payments", intents=payments.payments)
-        Admin(j).skip_event("payments", event.position, actor="ann", reason="the bank is down")
+        Admin(j).park_event("payments", event.position, actor="ann", reason="the bank is down")
         assert not j.recover("payments", intents=payments.payments).stopped
 
     with TestClient(import_module("server").api) as client:

@@ -1,4 +1,4 @@
-"""Refusals, skips and failures that need an operator only if they go on, and ordinary ones that never do."""
+"""Refusals, parks and failures that need an operator only if they go on, and ordinary ones that never do."""
 
 import random
 from collections.abc import Iterator
@@ -81,8 +81,8 @@ def test_word_after_an_id_separates_refused_charges_from_mails(j: Journal, key_o
     j.append_all("orders", [(f"order-{number}", number) for number in range(30)])
     j.recover("orders", intents=intents)
 
-    assert Admin(j).status().refused_in_a_row == [name]
-    assert metric(j, "journal_effect_refused_in_a_row", effect=name) == 1
+    assert Admin(j).status().failed_in_a_row == [name]
+    assert metric(j, "journal_effect_failed_in_a_row", effect=name) == 1
 
 
 def test_word_after_an_id_separates_the_groups_of_uncertain_effects(j: Journal) -> None:
@@ -107,7 +107,7 @@ def test_refusals_count_together_if_the_word_after_an_id_is_a_customer(j: Journa
     j.append_all("orders", [(f"order-{number}", ["ann", "bob"][number % 2]) for number in range(10)])
     j.recover("orders", intents=intents)
 
-    assert Admin(j).status().refused_in_a_row == ["charge"]
+    assert Admin(j).status().failed_in_a_row == ["charge"]
 
 
 def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> None:
@@ -117,12 +117,12 @@ def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> 
     j.effect(("mail", 1), run=lambda: None)
     sell(j, ["refused"], "outlet")
 
-    assert metric(j, "journal_effect_refused_in_a_row", effect="charge") == 1
+    assert metric(j, "journal_effect_failed_in_a_row", effect="charge") == 1
     j.close()
     result = run("status", location)
     assert result.exit_code == 1
     assert "'charge' (ten in a row)" in result.stdout
-    assert run_json("status", location)[0]["refused_in_a_row"] == ["charge"]
+    assert run_json("status", location)[0]["failed_in_a_row"] == ["charge"]
 
 
 @pytest.mark.parametrize("ending", ["success", "answer", "dismissal"])
@@ -137,9 +137,9 @@ def test_count_of_refusals_restarts(j: Journal, clock: ManualClock, ending: str)
     clock.advance(1)
 
     sell(j, ["refused"] * 9)
-    assert Admin(j).status().refused_in_a_row == []
+    assert Admin(j).status().failed_in_a_row == []
     sell(j, ["refused"])
-    assert Admin(j).status().refused_in_a_row == ["charge"]
+    assert Admin(j).status().failed_in_a_row == ["charge"]
 
 
 def test_only_the_last_records_are_searched_for_refusals(j: Journal) -> None:
@@ -166,20 +166,20 @@ def test_pruned_successes_do_not_join_refusals_into_a_run(j: Journal, clock: Man
     assert not needs_operator(j)
 
 
-def test_skipped_event_needs_an_operator_after_a_week(j: Journal, location: Any, clock: ManualClock) -> None:
+def test_parked_event_needs_an_operator_after_a_week(j: Journal, location: Any, clock: ManualClock) -> None:
     sell(j, ["paid"])
     event = j.append("shop", "down", op_id="2")
-    Admin(j).skip_event("shop", event.position, force=True, **BY)
+    Admin(j).park_event("shop", event.position, force=True, **BY)
     clock.advance(7 * DAY - 1)
     assert not needs_operator(j)
 
     clock.advance(1)
     assert needs_operator(j)
-    assert metric(j, "journal_consumer_long_skipped", cursor="shop") == 1
+    assert metric(j, "journal_consumer_long_parked", cursor="shop") == 1
     j.close()
-    assert "'shop' has been skipped for a week" in run("status", location).stdout
+    assert "'shop' has been parked for a week" in run("status", location).stdout
 
-    run("skip", location, "shop", event.position, "--dismiss", "--reason", "cancelled")
+    run("dismiss", location, "shop", event.position, "--reason", "cancelled")
     assert run("status", location).exit_code == 0
 
 

@@ -99,7 +99,7 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
     with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append_all("orders", [("bad", {}), ("good", {})])
         j.save_cursor("orders", j.recover(intents=intents))
-    assert "journal cursor --to 1" in run("skip", tmp_path, "orders", "1", "--reason", "blocked").output
+    assert "journal cursor --to 1" in run("park", tmp_path, "orders", "1", "--reason", "blocked").output
 
     (command,) = [line for line in run("status", tmp_path).stdout.splitlines() if "journal cursor" in line]
     assert run(*shlex.split(command)[1:]).exit_code == 0

@@ -123,7 +123,7 @@ def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
     assert run_json("status", location)[0]["failed_in_doubt"] == ["charge"]
 
     _, _, advice = status.stdout.partition("If it happened" if has_happened else "If it didn't happen")
-    name, _, *arguments = printed_command(advice, "(resolve|skip)")
+    name, _, *arguments = printed_command(advice, "(resolve|park)")
     assert run(name, location, *arguments).exit_code == 0
     assert "may have happened" not in run("status", location).stdout.splitlines()[0]
     assert run_json("status", location)[0]["failed_in_doubt"] == []
@@ -194,7 +194,7 @@ def test_status_counts_an_event_for_each_blocked_stream_while_they_heal(
     def heal_first(*arguments: Any) -> Any:
         monkeypatch.undo()
         del tenants.errors["bob"]
-        tenants.admin.retry_consumer("hooks", skipped=tenants.at["bob-1"], **BY)
+        tenants.admin.retry_consumer("hooks", position=tenants.at["bob-1"], **BY)
         tenants.wait_for(blocked=1)
         return read_positions(*arguments)
 

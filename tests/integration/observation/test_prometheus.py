@@ -76,7 +76,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "timer_streams_pending": 0,
         "timer_streams_failing": 0,
         "timer_streams_held": 0,
-        "oldest_call_age_seconds": 0,
+        "oldest_effect_age_seconds": 0,
         "effects_hung": 0,
         "effects_failed_in_doubt": 0,
     }
@@ -238,7 +238,7 @@ def test_metrics_show_an_incident(invoices: Invoices) -> None:
 
     def take_an_hour() -> float | None:
         invoices.clock.advance(3_600)
-        return value("oldest_call_age_seconds")
+        return value("oldest_effect_age_seconds")
 
     assert j.run_effect("slow", take_an_hour) == 3_600
     assert value("pause_age_seconds", name="mails") == 3_600

@@ -97,14 +97,14 @@ def test_stuck_consumer_names_the_error_and_its_effect_keeps_waiting(j: Journal,
         )
 
 
-@pytest.mark.parametrize("ending", ["skipped", "deleted", "orphaned"])
+@pytest.mark.parametrize("ending", ["parked", "deleted", "orphaned"])
 def test_effect_is_listed_at_once_if_its_consumer_will_not_look_it_up(j: Journal, ending: str) -> None:
     stopped = j.recover("shop", intents=charges()).stopped
     assert stopped is not None
     assert listed(j) == []
 
-    if ending == "skipped":
-        Admin(j).skip_event("shop", stopped.position, force=True, **BY)
+    if ending == "parked":
+        Admin(j).park_event("shop", stopped.position, force=True, **BY)
     elif ending == "deleted":
         j.delete_cursor("shop")
     else:

@@ -63,7 +63,7 @@ def test_status_names_the_first_stuck_event_before_an_earlier_one(tenants: Tenan
     tenants.append("ann-1", "bob-1")
     with tenants.running():
         tenants.wait_for(blocked=2)
-        tenants.admin.retry_consumer("hooks", skipped=tenants.at["bob-1"], **BY)
+        tenants.admin.retry_consumer("hooks", position=tenants.at["bob-1"], **BY)
         wait_until(lambda: tenants.status().is_stuck)
 
     status = tenants.status()
@@ -93,15 +93,15 @@ def test_first_stuck_event_is_listed_past_the_cap(
     assert len(tenants.admin.consumers(limit=None)[0].waiting) == 26
 
 
-def test_next_stuck_event_is_listed_past_the_cap_once_the_first_is_skipped(tenants: Tenants) -> None:
+def test_next_stuck_event_is_listed_past_the_cap_once_the_first_is_parked(tenants: Tenants) -> None:
     tenants.block(22)
     with tenants.running(concurrency=32, retry=Retry(stuck_after=2, initial=DAY, maximum=DAY)):
         tenants.wait_for(blocked=22)
         for op_id in ("t0-1", "t21-1"):
-            tenants.admin.retry_consumer("hooks", skipped=tenants.at[op_id], **BY)
+            tenants.admin.retry_consumer("hooks", position=tenants.at[op_id], **BY)
         wait_until(lambda: tenants.status("t0").is_stuck and tenants.status("t21").is_stuck)
 
-    tenants.admin.skip_event("hooks", tenants.at["t0-1"], **BY)
+    tenants.admin.park_event("hooks", tenants.at["t0-1"], **BY)
 
     assert (tenants.status().op_id, tenants.status().blocked_groups) == ("t21-1", 21)
 
@@ -246,7 +246,7 @@ def test_limit_needs_an_operator_after_five_minutes_but_is_no_stall(tenants: Ten
 
     assert (status.reason, status.op_id, status.lag_seconds) == ("failed", "t0-1", 2 * HOUR)
     assert "reached its in-doubt limit" in str(status.advice)
-    tenants.admin.skip_event("hooks", tenants.at["t2-1"], force=True, **BY)
+    tenants.admin.park_event("hooks", tenants.at["t2-1"], force=True, **BY)
     assert (tenants.status().blocked_groups, tenants.status().is_at_limit) == (3, False)
 
 
@@ -313,14 +313,14 @@ def test_failed_resend_is_stuck_only_once_an_old_event_waits_for_it(tenants: Ten
         assert (status.reason, status.is_stuck, status.waiting[0].is_stuck) == ("failed", True, False)
 
 
-def test_failed_effect_needs_attention_once_its_event_is_skipped_after_the_cursor(tenants: Tenants) -> None:
+def test_failed_effect_needs_attention_once_its_event_is_parked_after_the_cursor(tenants: Tenants) -> None:
     tenants.errors |= dict.fromkeys(["ann", "bob"], TimeoutError("no answer"))
     tenants.append("ann-1", "bob-1")
     with tenants.running():
         tenants.wait_for(blocked=2)
         assert tenants.admin.attention() == []
 
-        tenants.admin.skip_event("hooks", tenants.at["bob-1"], force=True, **BY)
+        tenants.admin.park_event("hooks", tenants.at["bob-1"], force=True, **BY)
 
         assert [each.op_id for each in tenants.admin.attention()] == ["bob-1"]
 
@@ -334,7 +334,7 @@ def test_grace_period_needs_no_attention_because_another_stream_is_stuck(tenants
     tenants.append("ann-1", "bob-1")
     with tenants.running(intents=intents, retry=Retry(stuck_after=2, initial=DAY, maximum=DAY)):
         tenants.wait_for(blocked=2)
-        tenants.admin.retry_consumer("hooks", skipped=tenants.at["ann-1"], **BY)
+        tenants.admin.retry_consumer("hooks", position=tenants.at["ann-1"], **BY)
         wait_until(lambda: tenants.status().is_stuck)
 
         assert tenants.admin.attention() == []

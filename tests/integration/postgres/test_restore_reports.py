@@ -163,8 +163,8 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
         output = run(*command).output
         assert shown in output
         assert SECRET not in output + run(*command, "--json").output
-    (skip,) = re.findall(r"(?m)^ +(journal skip .* --force .*)", run("status", url).stdout)
-    run_in_shell(skip)
+    (park,) = re.findall(r"(?m)^ +(journal park .* --force .*)", run("status", url).stdout)
+    run_in_shell(park)
 
     with journal.open(url) as j:
         assert j.recover("export", intents=intents).stopped is None

@@ -25,7 +25,7 @@ ACTION_PATHS = (
     "restore",
     "holds",
     "consumer",
-    "skipped",
+    "parked",
     "dismiss",
     "cursor",
     "repair",

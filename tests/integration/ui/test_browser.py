@@ -179,7 +179,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
         "uncertain": TimeoutError,
         "duplicate": TimeoutError,
         "permanent": PermissionError,
-        "skipped": NotPerformed,
+        "parked": NotPerformed,
         "failed": NotPerformed,
     }
     by: dict[str, Any] = {"actor": HOSTILE, "reason": HOSTILE}
@@ -201,15 +201,15 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             if case == "duplicate":
                 del errors[case]
                 admin.resolve(event.op_id, NotPerformed(HOSTILE), **by)
-            if case == "skipped":
-                admin.skip_event(HOSTILE, event.position, **by)
+            if case == "parked":
+                admin.park_event(HOSTILE, event.position, **by)
         report_success_late(j, f"duplicate{HOSTILE}", json.dumps(f"late{HOSTILE}").encode())
         admin.pause(HOSTILE, **by)
         page.set_viewport_size({"width": 360, "height": 700})
         with mounted(j, HOSTILE, allow_writes=True) as client:
             hostile = quote(HOSTILE, safe="")
             codes = {f"effect?key={hostile}": 400, f"consumer?name=x{hostile}": 404, f"stream?name=x{hostile}": 404}
-            reflected = ["search?q", "effects?group", "streams?prefix", "?done", "?skipped"]
+            reflected = ["search?q", "effects?group", "streams?prefix", "?done", "?unchanged"]
             urls = [*codes, *(f"{field}={hostile}" for field in reflected)]
             urls += ["effects", "effects?all=1", "effects?failed=1", "effects?duplicates=1", "consumers"]
             urls.append(f"consumer?name={hostile}&stream={hostile}")
@@ -231,7 +231,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             visited = Counter(url.partition("?")[0] for url in urls)
             assert (visited["effect"], visited["pause"]) == (6, 1)
             assert JARGON.findall(seen) == []
-            for title in ("Send selected again", "Known duplicate", "Skipped events", "Record outcome"):
+            for title in ("Send selected again", "Known duplicate", "Parked events", "Record outcome"):
                 assert title in seen
             page.goto(f"{client.base_url}effects?failed=1")
             resend_all(page)

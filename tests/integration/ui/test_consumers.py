@@ -45,34 +45,34 @@ def submit(page: Page, button: str, confirmation: str) -> None:
 
 
 @pytest.mark.needs("chromium")
-def test_refused_address_is_skipped_and_runs_once_it_is_fixed(page: Page, tmp_path: Path) -> None:
+def test_refused_address_is_parked_and_runs_once_it_is_fixed(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order("gone", "ann")
     with receipts.running() as j, stuck_consumer(page, j):
         expect(page.locator("#heading")).to_contain_text("550 no such mailbox")
-        page.get_by_label("Skip the event").check()
-        submit(page, "Apply", "was skipped")
+        page.get_by_label("Park the event").check()
+        submit(page, "Apply", "was parked")
         expect(page.locator("#history")).to_contain_text("ana: ticket 47")
         wait_until_current(j)
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
 
         receipts.refused.clear()
-        submit(page, "Run event", "will try the skipped event")
-        wait_until(lambda: not status_of(j).skipped)
+        submit(page, "Run event", "will try the parked event")
+        wait_until(lambda: not status_of(j).parked)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
 
 
 @pytest.mark.needs("chromium")
-def test_event_that_ends_the_process_is_skipped(page: Page, tmp_path: Path) -> None:
+def test_event_that_ends_the_process_is_parked(page: Page, tmp_path: Path) -> None:
     Exports(tmp_path).exit_in_process(4)
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
         page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="exports").click()
         expect(page.locator("#heading")).to_contain_text("what ends the process")
-        page.get_by_label("Skip the event").check()
+        page.get_by_label("Park the event").check()
         page.get_by_label("Even if an effect may have happened").check()
-        submit(page, "Apply", "was skipped")
-        assert [each.op_id for each in status_of(j).skipped] == ["huge"]
+        submit(page, "Apply", "was parked")
+        assert [each.op_id for each in status_of(j).parked] == ["huge"]
 
 
 @pytest.mark.needs("chromium")
@@ -106,11 +106,11 @@ def test_declined_payout_is_paid_once(page: Page, tmp_path: Path, request: pytes
         expect(page.locator("#heading")).to_contain_text("the same idempotency key")
         assert payouts.recover() == []
 
-        page.get_by_role("link", name="run the skipped event").click()
-        submit(page, "Run event", "will try the skipped event")
+        page.get_by_role("link", name="run the parked event").click()
+        submit(page, "Run event", "will try the parked event")
         assert payouts.recover() == ["pay ann", "mail ann"]
         assert payouts.recover() == []
-        expect(page.locator("#permanent-failures, #skipped")).to_have_count(0)
+        expect(page.locator("#permanent-failures, #parked")).to_have_count(0)
 
 
 @pytest.mark.needs("chromium")
@@ -161,12 +161,14 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
         expect(page.get_by_role("main")).not_to_contain_text("No action required.")
         expect(page.locator("#navigation .count")).to_have_text("1 to review")
         page.get_by_role("link", name="Run or dismiss").click()
-        expect(page.locator("#skipped")).to_contain_text("Action required")
+        expect(page.locator("#parked")).to_contain_text("Action required")
         submit(page, "Dismiss event", "was dismissed")
 
         assert "No action required." in client.get("").text
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 0
-        assert registry.get_sample_value("journal_consumer_refused_calls", {"path": j.path, "cursor": "payouts"}) == 0
+        assert (
+            registry.get_sample_value("journal_consumer_permanent_failures", {"path": j.path, "cursor": "payouts"}) == 0
+        )
 
 
 def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
@@ -180,9 +182,9 @@ def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tm
         form = {"action": "dismiss", "position": refused.position, "reason": "paid by hand"}
         assert client.post("dismiss", params={"key": json.dumps(refused.key)}, data=form).status_code == 409
 
-        form |= {"event": event.position, "position": status_of(j).skipped[0].at}
-        assert client.post("skipped?name=payouts", data=form).status_code == 303
-        assert client.post("skipped?name=payouts", data=form | {"action": "run-skipped"}).status_code == 409
+        form |= {"event": event.position, "position": status_of(j).parked[0].at}
+        assert client.post("parked?name=payouts", data=form).status_code == 303
+        assert client.post("parked?name=payouts", data=form | {"action": "run-parked"}).status_code == 409
         assert "Its event was dismissed" in client.get("effect", params={"key": json.dumps(refused.key)}).text
         assert payouts.recover() == []
 
@@ -194,22 +196,22 @@ def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit
         payouts.closed.clear()
         admin = Admin(j)
         admin.resolve(event.effect_key("pay"), journal.NotPerformed("closed"), actor="bob", reason="reopened")
-        form = {"action": "run-skipped", "event": event.position, "position": status_of(j).skipped[0].at, "reason": "x"}
+        form = {"action": "run-parked", "event": event.position, "position": status_of(j).parked[0].at, "reason": "x"}
         by = {"actor": "eve", "reason": "paid by hand"}
         races.before(cursor_actions, "commit", lambda: admin.dismiss_event("payouts", event.position, **by))
 
-        assert client.post("skipped?name=payouts", data=form).status_code == 409
+        assert client.post("parked?name=payouts", data=form).status_code == 409
         assert payouts.recover() == []
 
 
 @pytest.mark.needs("chromium")
-def test_event_that_cannot_be_decoded_is_skipped(page: Page, tmp_path: Path) -> None:
+def test_event_that_cannot_be_decoded_is_parked(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order(7, "ann")
     with receipts.running() as j, stuck_consumer(page, j):
-        page.get_by_label("Skip the event").check()
-        submit(page, "Apply", "was skipped")
-        page.locator("#skipped").get_by_role("link", name="order-7").click()
+        page.get_by_label("Park the event").check()
+        submit(page, "Apply", "was parked")
+        page.locator("#parked").get_by_role("link", name="order-7").click()
         expect(page.locator(".payload")).to_have_text("7")
         wait_until_current(j)
         assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
@@ -252,7 +254,7 @@ def test_abandoned_cursor_with_a_hostile_name_is_moved_and_deleted_on_a_phone(pa
 
 
 @pytest.mark.needs("chromium")
-def test_cursor_of_recover_offers_a_skip_and_promises_no_retry(page: Page, tmp_path: Path) -> None:
+def test_cursor_of_recover_offers_a_park_and_promises_no_retry(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order(7, "ann")
     with pytest.raises(journal.JournalError):
@@ -260,10 +262,10 @@ def test_cursor_of_recover_offers_a_skip_and_promises_no_retry(page: Page, tmp_p
     with journal.open(tmp_path) as j, stuck_consumer(page, j):
         expect(page.locator("#process")).to_have_text("Any that calls recover()")
         expect(page.get_by_label("Retry now")).to_have_count(0)
-        page.get_by_label("Skip the event").check()
-        submit(page, "Apply", "was skipped")
+        page.get_by_label("Park the event").check()
+        submit(page, "Apply", "was parked")
         submit(page, "Run event", "The next call of recover() will try")
-        expect(page.locator("#skipped .badge")).to_have_text("pending")
+        expect(page.locator("#parked .badge")).to_have_text("pending")
     receipts.recover()
     assert receipts.done == [*SHIPPED]
 
@@ -281,11 +283,11 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
             assert client.post(url, data=fields).status_code == 400
             assert [client.post(url, data=form).status_code for _ in range(2)] == [303, 409]
 
-        check("consumer?name=receipts", action="skip", position=1)
-        check("skipped?name=receipts", action="run-skipped", event=1, position=status_of(j).skipped[0].at)
+        check("consumer?name=receipts", action="park", position=1)
+        check("parked?name=receipts", action="run-parked", event=1, position=status_of(j).parked[0].at)
         check('cursor?name="receipts"&to=2', action="move", position=1)
 
-        assert [each.action for each in status_of(j).actions] == ["skip", "retry", "move"]
+        assert [each.action for each in status_of(j).actions] == ["park", "retry", "move"]
         assert "has a new key runs for every event" in client.get('cursor?name="receipts"&to=0').text
         assert client.get("consumer?name=other").status_code == 404
 
@@ -329,7 +331,7 @@ def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("chromium")
-def test_overview_reports_a_run_of_permanent_failures_and_an_old_skip(page: Page, tmp_path: Path) -> None:
+def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page, tmp_path: Path) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         refuse = Stub(PermissionError("403"))
         return [journal.Intent(event.effect_key("mail"), refuse, idempotent=False, permanent=(PermissionError,))]
@@ -339,13 +341,13 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_skip(page: Page
         j.append_all("orders", [(str(number), number) for number in range(10)])
         j.recover("receipts", intents=intents)
         event = j.append("orders", 10, op_id="10")
-        Admin(j).skip_event("receipts", event.position, actor="ana", reason="later", force=True)
+        Admin(j).park_event("receipts", event.position, actor="ana", reason="later", force=True)
         clock.advance(7 * 86_400)
 
         page.goto(str(client.base_url))
         expect(page.locator("#attention")).to_contain_text("The last ten effects of mail failed permanently")
         expect(page.locator("#attention")).not_to_contain_text("No action required.")
-        page.locator(".notice", has_text="skipped for a week").get_by_role("link").click()
+        page.locator(".notice", has_text="parked for a week").get_by_role("link").click()
         expect(page.locator("#history")).to_contain_text("ana: later")
 
 
@@ -410,7 +412,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
             tenants.check_flowing()
 
             del tenants.errors["bob"]
-            page.get_by_role("link", name="Resend its skipped").click()
+            page.get_by_role("link", name="Resend its parked").click()
             submit(page, "Resend the events", "Queued 2 events")
             wait_until(lambda: "bob-2" in tenants.sent)
             tenants.check_flowing()

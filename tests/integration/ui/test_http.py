@@ -18,7 +18,7 @@ from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, 
 
 def form(orders: Journal, action: str, **fields: str) -> dict[str, Any]:
     """Return a valid form for `POISON` or `LOST`."""
-    record = Admin(orders).consumers()[0] if action == "skip" else orders.history(LOST_KEY)[-1]
+    record = Admin(orders).consumers()[0] if action == "park" else orders.history(LOST_KEY)[-1]
     return {"action": action, "reason": "ticket 12", "position": record.position, **fields}
 
 
@@ -28,9 +28,9 @@ def check_pages_and_actions(orders: Journal) -> None:
             page = client.get(path).raise_for_status().text
             assert text in page, path
             assert JARGON.findall(page) == [], path
-        assert "ticket 12" in client.post(POISON, data=form(orders, "skip"), follow_redirects=True).text
-        (skipped,) = Admin(orders).consumers()[0].skipped
-        assert (skipped.op_id, skipped.actor) == ("poison", "ana")
+        assert "ticket 12" in client.post(POISON, data=form(orders, "park"), follow_redirects=True).text
+        (parked,) = Admin(orders).consumers()[0].parked
+        assert (parked.op_id, parked.actor) == ("poison", "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
             data = form(orders, action, result='"message-2"')
             client.post(LOST, data=data, follow_redirects=True).raise_for_status()
@@ -98,7 +98,7 @@ def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
             assert client.get(path).status_code == 400, path
         for path in ("consumer?name=x", "pause?name=x", 'effect?key="x"', "x"):
             assert client.get(path).status_code == 404, path
-        for path, action in ((POISON, "skip"), (LOST, "resend")):
+        for path, action in ((POISON, "park"), (LOST, "resend")):
             for change, code in [
                 ({"position": "1"}, 409),
                 ({"position": ""}, 400),
@@ -132,7 +132,7 @@ def test_foreign_origin_or_host_is_rejected(orders: Journal) -> None:
 def test_site_is_read_only_by_default(orders: Journal) -> None:
     head = orders.head()
     with mounted(orders) as client:
-        for path, action in ((POISON, "skip"), (LOST, "resend")):
+        for path, action in ((POISON, "park"), (LOST, "resend")):
             assert 'method="post"' not in client.get(path).raise_for_status().text
             assert client.post(path, data=form(orders, action)).status_code == 403
     assert orders.head() == head

@@ -46,7 +46,7 @@ def test_bulk_form_applies_only_to_the_effects_that_it_showed(invoices: Invoices
         invoices.fail("in-4", failure=PermissionError)
 
         answer = " ".join(form.send().text.split())
-        assert "Resolved 2 effects. Skipped 1 effect that had changed" in answer
+        assert "Resolved 2 effects. Left out 1 effect that had changed" in answer
         invoices.recover()
         assert form.send().status_code == 409
     assert invoices.charges == ["in-1", "in-2"]
@@ -110,7 +110,7 @@ def test_form_resolves_only_the_selected_effects_of_its_own_list(invoices: Invoi
 
         answer = form.send(data=form.data | {"row-1": second, "row-2": uncertain.record.position})
 
-    assert "Resolved 1 effect. Skipped 1 effect" in " ".join(answer.text.split())
+    assert "Resolved 1 effect. Left out 1 effect" in " ".join(answer.text.split())
     invoices.recover()
     assert invoices.charges == ["in-2"]
 

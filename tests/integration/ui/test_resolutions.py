@@ -29,7 +29,7 @@ ANSWERS = {
 EITHER = {"not-performed", "resend"}
 SENT_BY_CONSUMER = {
     "stopped": EITHER,
-    "skipped": {"resend"},
+    "parked": {"resend"},
     "refused": {"resend"},
     "queued": EITHER,
     "failed-retry": {"resend"},
@@ -52,16 +52,16 @@ def fail_payout(payouts: Payouts, state: str) -> Committed:
         return payouts.fail_retries("ann")
     if state == "behind-failed-retry":
         payouts.fail_retries("bob")
-    if state in ("stopped", "skipped", "queued"):
+    if state in ("stopped", "parked", "queued"):
         payouts.unreachable.add("ann")
         event = payouts.sell("ann")
         payouts.j.recover("payouts", intents=payouts.intents, start="beginning")
     else:
         event = payouts.refuse("ann")
-    if state in ("skipped", "queued"):
-        admin.skip_event("payouts", event.position, force=True, **BY)
+    if state in ("parked", "queued"):
+        admin.park_event("payouts", event.position, force=True, **BY)
     if state == "queued":
-        admin.retry_consumer("payouts", skipped=event.position, **BY)
+        admin.retry_consumer("payouts", position=event.position, **BY)
     if state == "dismissed":
         admin.dismiss_event("payouts", event.position, **BY)
     if state == "gone":

@@ -302,12 +302,12 @@ def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> No
     assert "Resolve it with a result" in effect
 
 
-def test_paging_lists_each_skipped_event_once(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_paging_lists_each_parked_event_once(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal.ui.pages._PAGE_ROWS", 2)
     j.recover("mailer", intents=lambda _: [])
     for name in "abcde":
         event = j.append("orders", 1, op_id=f"order-{name}")
-        Admin(j).skip_event("mailer", event.position, force=True, actor="ann", reason="obsolete")
+        Admin(j).park_event("mailer", event.position, force=True, actor="ann", reason="obsolete")
     with mounted(j) as client:
         pages = find_on_pages(client, "consumer?name=mailer", r"id=order-(\w)")
     history = "edcba"  # Each page ends with the latest actions.

@@ -75,8 +75,8 @@ def finish(j: Journal, evidence: Evidence, provider: Provider) -> None:
     checks.check_journal(j, events)
 
     def forget_all_orders() -> bool:
-        j.forget_events(ORDERS, older_than=PERIOD, past_refusals=True)
-        j.forget_events(ORDER_PREFIX, older_than=PERIOD, with_streams=True, past_refusals=True)
+        j.forget_events(ORDERS, older_than=PERIOD, past_failures=True)
+        j.forget_events(ORDER_PREFIX, older_than=PERIOD, with_streams=True, past_failures=True)
         orders = list(j.read(ORDERS, after=j.floor(ORDERS)))
         return not orders and set(j.streams()) <= set(LONG_STREAMS)
 

@@ -158,11 +158,11 @@ class Service:
 
     def forget(self) -> None:
         self._crash_point("forget")
-        past_refusals = random.choice([True, False])
+        past_failures = random.choice([True, False])
         prefix = random.choice(["", ORDER_PREFIX])
         # A long stream must stay even if it is empty, or its sequence would start again.
         result = self._journal.forget_events(
-            prefix, older_than=PERIOD, with_streams=prefix == ORDER_PREFIX, past_refusals=past_refusals
+            prefix, older_than=PERIOD, with_streams=prefix == ORDER_PREFIX, past_failures=past_failures
         )
         self._evidence.counters.add("forgotten events", result.events)
 

@@ -66,7 +66,7 @@ LONG_BUGS: Final = {
     "permanent failure is forgotten": Bug(
         Journal,
         "forget_events",
-        _overriding(past_refusals=True, older_than=timedelta(seconds=0.001)),
+        _overriding(past_failures=True, older_than=timedelta(seconds=0.001)),
         "forgotten before it was delivered",
     ),
 }

@@ -109,9 +109,9 @@ class Notices:
                         expected_position=record.position,
                     )
         for cursor in admin.status().cursors:
-            for skipped in cursor.skipped:
-                if skipped.action == "failed":
-                    admin.retry_consumer(cursor.name, skipped=skipped.position, actor="operator", reason="try again")
+            for parked in cursor.parked:
+                if parked.action == "failed":
+                    admin.retry_consumer(cursor.name, position=parked.position, actor="operator", reason="try again")
 
     def undelivered(self) -> list[Notice]:
         delivered = {entry.request.key for entry in self._entries() if entry.receipt}

@@ -120,7 +120,7 @@ class History:
         for _ in range(SHIFTS):
             shift = self._random_shift()
             self._work_and_repair(shift if shift.route == "recover" else shift._replace(concurrency=1))
-            self._act("skip")
+            self._act("park")
             self._act("retry")
 
     def _reach_in_doubt_limit(self) -> None:

@@ -34,14 +34,14 @@ class Event:
     Attributes:
         kinds: The kind of each effect, in order.
         performed: The idempotency key of each effect that has happened.
-        may_be_overtaken: Whether it was ever skipped or declined, which lets its stream continue.
+        may_be_overtaken: Whether it was ever parked or declined, which lets its stream continue.
         is_declined: Whether its last request failed permanently, and the operator has not resolved that.
-        is_set_aside: Whether the operator has skipped or dismissed it, and has not asked for a retry since.
+        is_set_aside: Whether the operator has parked or dismissed it, and has not asked for a retry since.
         is_forbidden: Whether it has been set aside since before this shift, so that no attempt can be on its way.
         is_queued: Whether its retry was queued when a shift began, and it has not been declined or set aside since.
         is_held: Whether its retry was listed as failed when the shift began, and the operator has not acted since.
         is_excused: Whether compaction deleted it as an unresolved permanent failure, which is a stated limit.
-        is_erased: Whether its stream was erased. That dismisses it if it was skipped or declined.
+        is_erased: Whether its stream was erased. That dismisses it if it was parked or declined.
         is_blocking: Whether its last request has failed, and the operator has not acted on it since.
         not_before: The end of a delay that a consumer with several workers has stored for it, by the service's clock.
     """
@@ -114,7 +114,7 @@ class Model:
         self.doubts: set[int] = set()
 
     def begin_shift(self, listed: dict[int, str]) -> None:
-        """Take over the last action of each event that the journal lists as skipped."""
+        """Take over the last action of each event that the journal lists as parked."""
         for event in self.events.values():
             event.is_forbidden = event.is_set_aside
             event.is_held = listed.get(event.position) == "failed" and not event.is_declined

@@ -15,7 +15,7 @@ SIGNED: dict[str, Any] = {"actor": "ada", "reason": "checked"}
 REJECTIONS = (ValueError, EffectConflictError, EffectInFlightError, InvalidCompactionError)
 """The errors for an action that is not allowed. The model assumes that such an action has changed nothing."""
 MISTAKE_SHARE = 0.25
-ACTIONS = (*2 * ("skip", "resolve", "retry"), "resend_all", "dismiss", "compact", "erase")
+ACTIONS = (*2 * ("park", "resolve", "retry"), "resend_all", "dismiss", "compact", "erase")
 
 
 class Operator:
@@ -50,22 +50,22 @@ class Operator:
         cursor = self._cursor()
         for position in self._listed():
             self._retry_event(self._model.events[position])
-        return bool(cursor.skipped) or cursor.position is not None
+        return bool(cursor.parked) or cursor.position is not None
 
     def listed_actions(self) -> dict[int, str]:
-        """Return the last action on each skipped event, and trace the retries that wait for a failed one."""
-        skipped = self._cursor().skipped
-        self._model.trace += [f"waiting-retry {action.op_id}" for action in skipped if action.waits_for]
-        return {action.position: action.action for action in skipped if action.position}
+        """Return the last action on each parked event, and trace the retries that wait for a failed one."""
+        parked = self._cursor().parked
+        self._model.trace += [f"waiting-retry {action.op_id}" for action in parked if action.waits_for]
+        return {action.position: action.action for action in parked if action.position}
 
-    def _skip(self) -> None:
+    def _park(self) -> None:
         position = self._cursor().position
         blocking = [event.position for event in self._model.events.values() if event.is_blocking]
         event = self._choose([position, *blocking] if position else blocking)
-        self._admin.skip_event(CONSUMER, event.position, force=self._random.random() < 0.7, **SIGNED)
+        self._admin.park_event(CONSUMER, event.position, force=self._random.random() < 0.7, **SIGNED)
         event.set_aside()
         event.is_dismissed = False
-        self._model.trace.append(f"skip {event.name}")
+        self._model.trace.append(f"park {event.name}")
 
     def _resolve(self) -> None:
         if records := self._resolvable():
@@ -91,7 +91,7 @@ class Operator:
         for record in records:
             event, step = self._effect_of(record)
             event.note_action()
-            if not applied.skipped:
+            if not applied.unchanged:
                 event.is_declined = False
             self._model.trace.append(f"resend-all {event.name}.{step}")
 
@@ -100,7 +100,7 @@ class Operator:
         self._retry_event(self._choose(self._listed() + dismissed))
 
     def _retry_event(self, event: Event) -> None:
-        if self._admin.retry_consumer(CONSUMER, skipped=event.position, **SIGNED):
+        if self._admin.retry_consumer(CONSUMER, position=event.position, **SIGNED):
             event.revive()
             self._model.trace.append(f"retry {event.name}")
 
@@ -146,7 +146,7 @@ class Operator:
         return cursor
 
     def _listed(self) -> list[int]:
-        return [action.position for action in self._cursor().skipped if action.position]
+        return [action.position for action in self._cursor().parked if action.position]
 
     def _resolvable(self) -> list[EffectRecord]:
         """Return the uncertain effects and all permanent failures, including those that `_resend_all` leaves out."""

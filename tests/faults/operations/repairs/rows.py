@@ -28,7 +28,7 @@ class Rows:
         return {position for position, _ in deferred.read_failures(self._store, CONSUMER, row, after=row.cursor)}
 
     def check(self) -> None:
-        """Raise unless each event that the consumer has passed is complete, or was skipped or declined."""
+        """Raise unless each event that the consumer has passed is complete, or was parked or declined."""
         row = self.cursor()
         waiting = set(deferred.read_positions(self._store, DEFERRED_EVENTS, CONSUMER, after=row.cursor))
         if self.cursor() != row:  # The rows may have become void, and some may be gone.

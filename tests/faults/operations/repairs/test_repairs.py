@@ -76,10 +76,10 @@ def test_start_that_forgets_a_retry_after_is_too_early(tmp_path: Path, processes
 
 
 @pytest.mark.slow(nightly=True)
-def test_compaction_that_ignores_skipped_events_loses_one(
+def test_compaction_that_ignores_parked_events_loses_one(
     tmp_path: Path, processes: Processes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(compaction, "first_skip", lambda *_: None)
+    monkeypatch.setattr(compaction, "first_parked", lambda *_: None)
 
     # If a retry of the lost event is queued, the model notices as soon as a later retry passes it.
     with pytest.raises(ViolationError, match=r"^(lost|retry out of order)"):

@@ -1,4 +1,4 @@
-"""An operator skips events and retries them, while the two processes of the consumer are killed and frozen."""
+"""An operator parks events and retries them, while the two processes of the consumer are killed and frozen."""
 
 import contextlib
 import random
@@ -21,7 +21,7 @@ from tests.support.threads import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-SKIPS = 200
+PARKS = 200
 STEPS = ("book", "mail", "ship")
 EVENTS_AHEAD = 4
 """Enough unread events to occupy every thread."""
@@ -46,7 +46,7 @@ def serve(location: str, directory: Path, concurrency: int) -> None:
         )
 
     def intents(event: Committed) -> list[Intent]:
-        time.sleep(0.002)  # This lets more skips fall between the read of an event and its first intent.
+        time.sleep(0.002)  # This lets more parks fall between the read of an event and its first intent.
         return [intent(event, step) for step in STEPS]
 
     with journal.open(location, logger=RecordingLogger()) as j:
@@ -90,9 +90,9 @@ class Service:
             yield
 
 
-def try_skip(admin: Admin, position: int) -> bool:
+def try_park(admin: Admin, position: int) -> bool:
     try:
-        admin.skip_event("orders", position, actor="eve", reason="wrong address")
+        admin.park_event("orders", position, actor="eve", reason="wrong address")
     except (ValueError, errors.EffectConflictError):  # It has not failed yet, or an attempt is in progress.
         time.sleep(0.01)
         return False
@@ -100,39 +100,39 @@ def try_skip(admin: Admin, position: int) -> bool:
 
 
 def have_run(admin: Admin, through: int) -> bool:
-    """Return whether the skipped events up to a position have run, and request a retry of those that need one."""
-    left = [each for each in admin.status().cursors[0].skipped if each.position and each.position <= through]
+    """Return whether the parked events up to a position have run, and request a retry of those that need one."""
+    left = [each for each in admin.status().cursors[0].parked if each.position and each.position <= through]
     for each in left:
         if each.action != "retry":
-            admin.retry_consumer("orders", skipped=each.position, actor="eve", reason="fixed")
+            admin.retry_consumer("orders", position=each.position, actor="eve", reason="fixed")
     time.sleep(0.1)
     return not left
 
 
 @pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
-def test_skipped_events_start_nothing_and_run_once_when_retried(
+def test_parked_events_start_nothing_and_run_once_when_retried(
     processes: Processes, tmp_path: Path, request: pytest.FixtureRequest, store: str
 ) -> None:
     location = request.getfixturevalue("postgres_url") if store == "postgres" else str(tmp_path / "journal")
     positions: list[int] = []
-    starts_at_skip = []
+    starts_at_park = []
     with journal.open(location) as j:
         admin, service = Admin(j), Service(processes, location, tmp_path)
-        for number in range(SKIPS):
-            while len(positions) < min(number + EVENTS_AHEAD, SKIPS):
+        for number in range(PARKS):
+            while len(positions) < min(number + EVENTS_AHEAD, PARKS):
                 positions.append(j.append("orders", 1, op_id=str(len(positions))).position)
             with service.fault(number):
-                wait_until(partial(try_skip, admin, positions[number]))
-                starts_at_skip.append(read_lines(tmp_path / f"{number}.starts"))
+                wait_until(partial(try_park, admin, positions[number]))
+                starts_at_park.append(read_lines(tmp_path / f"{number}.starts"))
                 (tmp_path / f"{number}.fixed").touch()
         (tmp_path / "last.fixed").touch()
         j.wait_for_cursor("orders", j.append("orders", 1, op_id="last").position)
 
-        assert [read_lines(tmp_path / f"{number}.starts") for number in range(SKIPS)] == starts_at_skip
-        assert [each.position for each in admin.status().cursors[0].skipped] == positions
+        assert [read_lines(tmp_path / f"{number}.starts") for number in range(PARKS)] == starts_at_park
+        assert [each.position for each in admin.status().cursors[0].parked] == positions
 
-        for number in range(SKIPS):
-            admin.retry_consumer("orders", skipped=positions[number], actor="eve", reason="fixed")
+        for number in range(PARKS):
+            admin.retry_consumer("orders", position=positions[number], actor="eve", reason="fixed")
             with service.fault(number):
                 if number % 20 == 19:
                     wait_until(partial(have_run, admin, positions[number]))
@@ -140,7 +140,7 @@ def test_skipped_events_start_nothing_and_run_once_when_retried(
         assert list(j.verify()) == []
 
     provider = FileProvider(tmp_path / "provider")
-    assert {provider.requests((str(number), step)) for number in range(SKIPS) for step in STEPS} == {1}
+    assert {provider.requests((str(number), step)) for number in range(PARKS) for step in STEPS} == {1}
 
 
 def crash_at_poison(location: Path) -> None:
@@ -156,13 +156,13 @@ def test_retry_that_kills_its_process_is_given_up(processes: Processes, tmp_path
     with journal.open(location) as j:
         admin, position = Admin(j), j.append("orders", 1, op_id="poison").position
         worker = processes.start(serve, str(location), tmp_path, 1)
-        wait_until(partial(try_skip, admin, position))
+        wait_until(partial(try_park, admin, position))
         worker.kill()
-        admin.retry_consumer("orders", skipped=position, actor="eve", reason="fixed")
+        admin.retry_consumer("orders", position=position, actor="eve", reason="fixed")
         for _ in range(2):
             assert processes.start(crash_at_poison, location).wait() == KILLED
 
         processes.start(crash_at_poison, location)
 
         j.wait_for_cursor("orders", j.append("orders", 1, op_id="next").position)
-        assert [each.action for each in admin.status().cursors[0].skipped] == ["failed"]
+        assert [each.action for each in admin.status().cursors[0].parked] == ["failed"]

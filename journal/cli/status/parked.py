@@ -1,4 +1,4 @@
-"""The section about a consumer's skipped events."""
+"""The section about a consumer's parked events."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _STATES: Final = {"retry": "retry queued", "failed": "retry failed"}
 
 
 def print_events(report: Report, cursor: CursorStatus) -> None:
-    """Print a consumer's skipped events with their commands, starting with those that need an operator."""
-    print_section(f"Skipped events in {cursor.name!r} ({len(cursor.skipped):,})")
-    for event in report.entries(sorted(cursor.skipped, key=needs_operator, reverse=True)):
+    """Print a consumer's parked events with their commands, starting with those that need an operator."""
+    print_section(f"Parked events in {cursor.name!r} ({len(cursor.parked):,})")
+    for event in report.entries(sorted(cursor.parked, key=needs_operator, reverse=True)):
         facts = {
             "Event": report.describe_event(event.op_id, event.stream, event.position),
-            "State": f"{_STATES.get(event.action, 'skipped')} at {format_moment(event.at)}",
+            "State": f"{_STATES.get(event.action, 'parked')} at {format_moment(event.at)}",
             "Reason": shorten(f"{event.reason} (requested by {event.actor})"),
             "Blocked": f"by the failed retry at position {event.waits_for}" if event.waits_for else None,
         }
@@ -34,13 +34,13 @@ def print_events(report: Report, cursor: CursorStatus) -> None:
 
 
 def print_advice_for_all(report: Report, cursor: CursorStatus, *, is_overdue: bool) -> None:
-    """Print the advice and the commands that concern a consumer's skipped events in all streams."""
+    """Print the advice and the commands that concern a consumer's parked events in all streams."""
     if is_overdue:
         print_paragraph(
-            f"An event of {cursor.name!r} has been skipped for a week or more. "
+            f"An event of {cursor.name!r} has been parked for a week or more. "
             "It blocks the deletion of newer events until it runs or is dismissed."
         )
-    unfinished = [event for event in cursor.skipped if needs_operator(event) or event.waits_for]
+    unfinished = [event for event in cursor.parked if needs_operator(event) or event.waits_for]
     if len(unfinished) > 1:
         print_paragraph(
             f"To retry or dismiss the {len(unfinished):,} that were resolved, or whose retry has failed or is blocked:",
@@ -62,7 +62,7 @@ def _print_commands(report: Report, cursor: CursorStatus, event: CursorAction) -
     elif not event.waits_for:
         print_paragraph("To retry it:", retry)
 
-    blocks_others = any(other.waits_for == event.position for other in cursor.skipped)
+    blocks_others = any(other.waits_for == event.position for other in cursor.parked)
     purpose = "To dismiss it, which unblocks the retries behind it:" if blocks_others else "To dismiss it:"
     print_paragraph(purpose, dismiss_command(report.path, cursor.name, event.position))
 
