@@ -106,7 +106,9 @@ def test_wrong_argument_type_error_includes_value(j: Journal, method: str, name:
     assert [stub for stub in VALID_ARGUMENTS.values() if isinstance(stub, Stub) and stub.count] == []
 
 
-@pytest.mark.parametrize("option", [name for name in inspect.signature(journal.open).parameters if name != "path"])
+@pytest.mark.parametrize(
+    "option", [name for name in inspect.signature(journal.open).parameters if name not in ("path", "_map_size")]
+)
 @pytest.mark.lmdb
 def test_wrong_option_type_error_includes_name_and_value(
     open_journal: Callable[..., Journal], path: Path, option: str

@@ -21,7 +21,7 @@ MIB = 1024 * 1024
 
 @pytest.mark.slow
 def test_reads_succeed_while_map_grows(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(map_size=MIB)
+    j = open_journal(_map_size=MIB)
     accept(j, "k", "m-1")
     finished = threading.Event()
 
@@ -47,7 +47,7 @@ def test_reads_succeed_while_map_grows(open_journal: Callable[..., Journal]) -> 
 def test_handle_adopts_map_grown_by_other_process(
     open_journal: Callable[..., Journal], start_peer: Callable[..., Peer]
 ) -> None:
-    j = open_journal(map_size=MIB)
+    j = open_journal(_map_size=MIB)
     j.append("s", "before", op_id="before")
     peer = start_peer("grow")
     assert peer.expect("grown")["head"] == 41
@@ -59,7 +59,7 @@ def test_handle_adopts_map_grown_by_other_process(
 
 @pytest.fixture
 def small(open_journal: Callable[..., Journal]) -> Journal:
-    return open_journal(map_size=MIB, max_size=4 * MIB)
+    return open_journal(_map_size=MIB, max_size=4 * MIB)
 
 
 def fill(j: Journal) -> int:
@@ -176,7 +176,7 @@ def work_until_full(j: Journal, size: int) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [40, 1_500, 20_000, 60_000])
 def test_no_outcome_is_lost_when_effects_fill_journal(open_journal: Callable[..., Journal], size: int) -> None:
-    j = open_journal(map_size=MIB, max_size=2 * MIB)
+    j = open_journal(_map_size=MIB, max_size=2 * MIB)
     j.append("s", "x" * 1_350_000, op_id="1")
 
     accepted = work_until_full(j, size)
@@ -188,7 +188,7 @@ def test_no_outcome_is_lost_when_effects_fill_journal(open_journal: Callable[...
 @pytest.mark.slow
 def test_large_outcomes_are_recorded_despite_fragmentation(open_journal: Callable[..., Journal]) -> None:
     """LMDB needs contiguous pages for a large value, but compaction frees scattered ones."""
-    j = open_journal(map_size=MIB, max_size=3 * MIB)
+    j = open_journal(_map_size=MIB, max_size=3 * MIB)
     with contextlib.suppress(JournalFullError):
         for number in range(10_000):
             j.append("s", "x" * (3_000, 500)[number % 2], op_id=str(number))
@@ -204,7 +204,7 @@ def test_large_outcomes_are_recorded_despite_fragmentation(open_journal: Callabl
 @pytest.mark.parametrize("method", ["compact", "prune_effects"])
 def test_freed_space_is_usable_immediately(open_journal: Callable[..., Journal], method: str) -> None:
     """LMDB normally reuses freed pages only two commits later."""
-    j = open_journal(map_size=4 * MIB, max_size=4 * MIB)
+    j = open_journal(max_size=4 * MIB)
     effects = 0 if method == "compact" else 100
     for number in range(effects):
         j.run_effect(("mail", number), lambda: "x" * 20_000)
@@ -223,7 +223,7 @@ def test_freed_space_is_usable_immediately(open_journal: Callable[..., Journal],
 
 @pytest.mark.slow
 def test_compact_and_prune_work_after_outcomes_exhaust_reserve(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(map_size=2 * MIB, max_size=2 * MIB)
+    j = open_journal(max_size=2 * MIB)
     j.append_all("s", [(str(number), "y" * 500) for number in range(500)])
     keys = [("k", number) for number in range(200)]
     for key in keys:

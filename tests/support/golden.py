@@ -30,7 +30,7 @@ def build(directory: Path) -> None:
     """Create a journal whose rows are the same on every run."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
         j = journal.open(
-            directory, state=REDUCER, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0
+            directory, state=REDUCER, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0
         )
     with j:
         j.append_all("compacted", [("1", {"a": 1, "b": 2}), ("2", None)])
@@ -55,7 +55,7 @@ def build(directory: Path) -> None:
 def erasure_rows(directory: Path) -> dict[str, str]:
     """Erase a stream with an effect and a step in a new journal, and return its indexes and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0)
+        j = journal.open(directory, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0)
     with j:
         j.append("ann", {"name": "Ann"}, op_id="1")
         (event,) = j.read("ann")
@@ -68,7 +68,7 @@ def erasure_rows(directory: Path) -> dict[str, str]:
 def replica_rows(directory: Path) -> dict[str, str]:
     """Bind a replica in a new journal, and return the rows of its streams and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))):
-        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), grace=0)
+        j = journal.open(directory, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0)
     with j:
         j.append("orders", 1, op_id="1", actor="ann", replica="phone")
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}

@@ -260,7 +260,8 @@ class Client:
             advice = "Ask its owner to run CALL :schema.grant_access('<role>', 'writer'), or the same with 'reader'"
             if re.search("pg_control_system|pg_walfile_name|pg_current_wal_lsn", str(error)):
                 advice = (
-                    "Grant it, or pass failover='unchecked' and run `journal store restore --mark` after every failover"
+                    "Grant it, or add failover=unchecked to the URL "
+                    "and run `journal store restore --mark` after every failover"
                 )
             return PermissionError(f"cannot use journal {location!r}: {error}. {self.address.qualify(advice)}")
         return JournalUnavailableError(location, str(error))

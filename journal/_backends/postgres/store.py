@@ -70,16 +70,13 @@ class PostgresStore(QueryReader, BatchReader, Store):
         self,
         url: str,
         *,
-        schema: str | None = None,
-        failover: str | None = None,
-        fsync: str | None = None,
         connect: Callable[[], Any] | None = None,
         readonly: bool = False,
         create: bool = False,
         raises_level: bool = True,
         wait_timeout: float,
     ) -> None:
-        self.client = client = Client(parse_url(url, schema, failover, fsync), connect, readonly=readonly)
+        self.client = client = Client(parse_url(url), connect, readonly=readonly)
         self.location = client.address.location
         self.closed_reason: str | None = None
         self.on_heartbeat: Callable[[], None] = lambda: None

@@ -61,23 +61,24 @@ class Address:
         return sql.replace(":schema", f'"{self.schema}"')
 
 
-def parse_url(url: str, schema: str | None = None, failover: str | None = None, fsync: str | None = None) -> Address:
+def parse_url(url: str) -> Address:
     """Parse a libpq URL that may also have the query parameters `schema`, `failover` and `fsync`.
 
     Raises:
-        ValueError: The URL or an option is invalid, or the URL contradicts an argument.
+        ValueError: The URL or an option is invalid, or an option has two different values.
     """
     rest = url.partition("://")[2]
     base, _, query = rest.partition("?")
-    options, others = {"schema": schema, "failover": failover, "fsync": fsync}, []
+    options: dict[str, str] = {}
+    others = []
     for item in filter(None, query.split("&")):
         name, _, value = item.partition("=")
-        if name not in options:
+        if name not in ("schema", "failover", "fsync"):
             others.append(item)
-        elif options[name] in (None, unquote(value)):
-            options[name] = unquote(value)
+        elif name in options and options[name] != unquote(value):
+            raise ValueError(f"the URL has two different values for {name}. Give only one of them")
         else:
-            raise ValueError(f"{name}={options[name]!r} differs from the {name} in the URL. Give only one of them")
+            options[name] = unquote(value)
 
     parameters: dict[str, Any] | None = None
     # After a wrong separator, as in `/shop&password=...`, the password would be part of a name that messages show.
@@ -91,10 +92,10 @@ def parse_url(url: str, schema: str | None = None, failover: str | None = None, 
             "of the query parameters, and percent-encode any of @ / ? & % in a value"
         )
 
-    schema = "journal" if options["schema"] is None else options["schema"]
-    failover = "detect" if options["failover"] is None else options["failover"]
-    fsync = "required" if options["fsync"] is None else options["fsync"]
-    if type(schema) is not str or not re.fullmatch(r"(?!pg_)[A-Za-z0-9_-]{1,63}", schema):
+    schema = options.get("schema", "journal")
+    failover = options.get("failover", "detect")
+    fsync = options.get("fsync", "required")
+    if not re.fullmatch(r"(?!pg_)[A-Za-z0-9_-]{1,63}", schema):
         raise ValueError(
             f"schema must be 1 to 63 ASCII letters, digits, _ or -, without the prefix pg_, not {schema!r}"
         )

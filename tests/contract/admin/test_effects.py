@@ -163,7 +163,7 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
 
 
 def test_journal_that_is_out_of_space_needs_an_operator(tmp_path: Path) -> None:
-    with journal.open(tmp_path, map_size=2**20, max_size=2**20) as j:
+    with journal.open(tmp_path, max_size=2**20) as j:
         assert not Admin(j).status().is_full
 
         with pytest.raises(JournalFullError):

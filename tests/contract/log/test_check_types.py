@@ -292,7 +292,7 @@ def test_malformed_shape_is_replaced(open_journal: Open, deploy: Deploy, damage:
 
 @pytest.mark.lmdb
 def test_full_journal_opens(open_journal: Open, caplog: pytest.LogCaptureFixture) -> None:
-    size = {"map_size": 2**20, "max_size": 2**20}
+    size = {"max_size": 2**20}
     with open_journal(**size) as j, contextlib.suppress(JournalFullError):
         for number in range(1_000):
             j.append("notes", "x" * 10_000, op_id=str(number))

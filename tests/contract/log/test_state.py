@@ -310,7 +310,7 @@ def test_changed_default_does_not_alter_compacted_state(open_journal: Open) -> N
 @pytest.mark.lmdb
 def test_state_is_correct_after_map_growth(open_journal: Open) -> None:
     reducer = Reducer(list, lambda state, operation: [*state, operation["n"] * 100_000], list[str], snapshot_every=1)
-    j = open_journal(state=reducer, map_size=1024 * 1024)
+    j = open_journal(state=reducer, _map_size=1024 * 1024)
     for letter in "abcdefgh":
         j.append("s", {"n": letter}, op_id=letter)
 

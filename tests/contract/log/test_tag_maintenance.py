@@ -167,7 +167,7 @@ def test_opening_with_unchanged_tags_commits_nothing(release: Open) -> None:
 
 @pytest.mark.lmdb
 def test_tags_are_recorded_in_a_full_journal(release: Open) -> None:
-    j = release(max_size=2**20, map_size=2**20)
+    j = release(max_size=2**20)
     position = register(j, "user-1")
     for size in (50_000, 1_000):
         with contextlib.suppress(JournalFullError):
@@ -175,7 +175,7 @@ def test_tags_are_recorded_in_a_full_journal(release: Open) -> None:
                 j.append("filler", Registered("x" * size), op_id=str(j.head()))
     logger = RecordingLogger()
 
-    release(by_name, max_size=2**20, map_size=2**20, logger=logger)
+    release(by_name, max_size=2**20, logger=logger)
 
     assert logger.named("tags_not_recorded") == []
     with pytest.raises(InvalidCompactionError):

@@ -68,7 +68,11 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 def open_other(postgres_url: str) -> Iterator[Open]:
     """Return a function that opens one more handle of a PostgreSQL journal, as another process would."""
     with contextlib.ExitStack() as stack:
-        yield lambda **options: stack.enter_context(journal.open(postgres_url, events=Event, **options))
+
+        def open_one(failover: str = "detect", **options: Any) -> Journal:
+            return stack.enter_context(journal.open(f"{postgres_url}&failover={failover}", events=Event, **options))
+
+        yield open_one
 
 
 class TestDeclarations:

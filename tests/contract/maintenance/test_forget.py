@@ -121,7 +121,7 @@ def test_event_with_many_steps_loses_them_all(j: Journal, clock: Clock, monkeypa
 @pytest.mark.lmdb
 @pytest.mark.slow
 def test_full_journal_makes_room(open_journal: Open, clock: Clock) -> None:
-    j = open_journal(map_size=2**20, max_size=4 * 2**20)
+    j = open_journal(_map_size=2**20, max_size=4 * 2**20)
     catch_up(j)
     for size in (100_000, 1_000):
         with contextlib.suppress(JournalFullError):

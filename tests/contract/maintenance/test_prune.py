@@ -389,7 +389,7 @@ def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, cloc
 @pytest.mark.lmdb
 @pytest.mark.slow
 def test_prune_frees_space_in_full_journal(open_journal: Callable[..., Journal], clock: Clock) -> None:
-    j = open_journal(map_size=2**20, max_size=2**20)
+    j = open_journal(max_size=2**20)
     count = 0
     with pytest.raises(JournalFullError):
         while True:

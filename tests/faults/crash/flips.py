@@ -62,7 +62,7 @@ Results = dict[str, tuple[list[str], str]]
 
 def open_journal(path: pathlib.Path, **options: Any) -> Journal:
     return journal.open(
-        path, clock=lambda: 1_700_000_000_000_000_000, map_size=2**20, logger=RecordingLogger(), **options
+        path, clock=lambda: 1_700_000_000_000_000_000, _map_size=2**20, logger=RecordingLogger(), **options
     )
 
 

@@ -55,7 +55,7 @@ def outside(tmp_path: pathlib.Path) -> pathlib.Path:
 def work(path: pathlib.Path, outside: pathlib.Path, name: str) -> int:
     """Run effects and append until the disk is full. Return the number of completed iterations."""
     count = 0
-    with journal.open(path, map_size=2**20) as j:
+    with journal.open(path, _map_size=2**20) as j:
         send_to_parent("open")
         receive_from_parent()
         with contextlib.suppress(JournalFullError):
@@ -124,7 +124,7 @@ def test_processes_that_fill_a_disk_lose_no_outcome(
 def pay_until_full(path: pathlib.Path, name: str) -> int:
     """Return the number of commands that succeeded."""
     count = 0
-    with journal.open(path, map_size=2**20) as j, contextlib.suppress(JournalFullError):
+    with journal.open(path, _map_size=2**20) as j, contextlib.suppress(JournalFullError):
         send_to_parent("open")
         receive_from_parent()
         while True:

@@ -290,7 +290,7 @@ LARGE_BYTES = 300_000
 
 
 def append_large(workspace: Workspace, name: str, number: int) -> None:
-    with workspace.open(map_size=MAP_BYTES_MIN) as j:
+    with workspace.open(_map_size=MAP_BYTES_MIN) as j:
         send_to_parent("open")
         receive_from_parent()
         for index in range(number):
@@ -302,7 +302,7 @@ def append_large(workspace: Workspace, name: str, number: int) -> None:
 
 def follow_until(workspace: Workspace, number: int) -> list[int]:
     found: list[int] = []
-    with workspace.open(map_size=MAP_BYTES_MIN) as j:
+    with workspace.open(_map_size=MAP_BYTES_MIN) as j:
         send_to_parent("open")
         while len(found) < number:
             found += [committed.position for committed in j.read(after=found[-1] if found else 0)]

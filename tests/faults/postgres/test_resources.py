@@ -68,7 +68,7 @@ def test_journal_is_created_and_marked_without_standard_conforming_strings(
     cluster: Cluster, open_journal: Open
 ) -> None:
     sql(cluster.url, "ALTER DATABASE postgres SET standard_conforming_strings = off")
-    j = open_journal(schema="new")
+    j = open_journal(f"{cluster.url}?schema=new")
 
     j._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it
 

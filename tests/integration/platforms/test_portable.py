@@ -24,7 +24,7 @@ def safe(path):
     with journal.open(path, grace=0) as j:
         j.effect("k", run=lambda: bank.deliver("k"), reconcile=lambda: bank.find("k"))
 """
-GROW = "import sys, journal; journal.open(sys.argv[1], map_size=2**20).append('s', 'x' * 2**22, op_id='large')"
+GROW = "import sys, journal; journal.open(sys.argv[1], _map_size=2**20).append('s', 'x' * 2**22, op_id='large')"
 
 
 @needs_fork

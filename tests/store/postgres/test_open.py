@@ -17,7 +17,7 @@ from journal._runtime.locations import migrate
 from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from tests.support.cli import run
 from tests.support.journals import accept
-from tests.support.postgres import Cluster, connect, free_port, sql
+from tests.support.postgres import Cluster, connect, free_port, sql, with_schema
 from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.postgres
@@ -44,21 +44,21 @@ def test_malformed_url_is_rejected(rest: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "query, options, message",
+    "query, message",
     [
-        ("", {"schema": 'a"; --'}, "schema must be"),
-        ("?schema=", {}, "schema must be"),
-        ("?failover=yes", {}, "detect, lossless, unchecked"),
-        ("?fsync=off", {}, "required, unchecked"),
-        ("?schema=a", {"schema": "b"}, "only one"),
+        ("?schema=a%22;%20--", "schema must be"),
+        ("?schema=", "schema must be"),
+        ("?failover=yes", "detect, lossless, unchecked"),
+        ("?fsync=off", "required, unchecked"),
+        ("?schema=a&schema=b", "only one"),
     ],
 )
-def test_invalid_option_is_rejected(query: str, options: Any, message: str) -> None:
-    assert_rejected(f"postgresql://u:{PASSWORD}@h/d{query}", ValueError, message, **options)
+def test_invalid_option_is_rejected(query: str, message: str) -> None:
+    assert_rejected(f"postgresql://u:{PASSWORD}@h/d{query}", ValueError, message)
 
 
-def test_schema_option_needs_a_url(tmp_path: Path) -> None:
-    assert_rejected(str(tmp_path), ValueError, "need a postgresql://", schema="a")
+def test_connect_needs_a_url(tmp_path: Path) -> None:
+    assert_rejected(str(tmp_path), ValueError, "needs a postgresql://", connect=list)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -137,8 +137,9 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
             sql(url, statement)
 
     sql(admin, "CREATE SCHEMA own AUTHORIZATION service; REVOKE ALL ON FUNCTION pg_control_system FROM PUBLIC")
-    assert_rejected(url, PermissionError, "failover='unchecked'", schema="own")
-    with journal.open(url, schema="own", failover="unchecked") as j:
+    own = with_schema(url, "own")
+    assert_rejected(own, PermissionError, "add failover=unchecked to the URL")
+    with journal.open(f"{own}&failover=unchecked") as j:
         accept(j, "k")
 
 
@@ -151,7 +152,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
     assert_rejected(url, JournalUnavailableError, "Set fsync=on, or add fsync=unchecked")
     assert not has_schema(url)
 
-    with journal.open(url, fsync="unchecked") as j:
+    with journal.open(f"{url}?fsync=unchecked") as j:
         accept(j, "k")
         j.backup(tmp_path / "backup")
     assert_rejected(url, JournalUnavailableError, "fsync=off")
@@ -166,7 +167,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
 @pytest.mark.slow
 def test_open_journal_stops_writing_if_fsync_is_turned_off(new_cluster: Callable[..., Cluster]) -> None:
     url = new_cluster().url
-    with journal.open(url, wait_timeout=0) as j, journal.open(url, schema="other", fsync="unchecked") as unchecked:
+    with journal.open(url, wait_timeout=0) as j, journal.open(f"{url}?schema=other&fsync=unchecked") as unchecked:
         sql(url, "ALTER SYSTEM SET fsync = off")
         sql(url, "SELECT pg_reload_conf()")
         wait_until(lambda: sql(url, "SHOW fsync") == [("off",)])
@@ -180,7 +181,7 @@ def test_open_journal_stops_writing_if_fsync_is_turned_off(new_cluster: Callable
 def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Callable[..., Cluster]) -> None:
     primary = new_cluster()
     for schema in ("journal", "other"):
-        with journal.open(primary.url, schema=schema) as j:
+        with journal.open(with_schema(primary.url, schema)) as j:
             accept(j, "k")
     standby = new_cluster(standby_of=primary)
 
@@ -238,7 +239,7 @@ def test_connection_factory_is_used_again_after_a_disconnect(postgres_url: str) 
         backends.append(connection.info.backend_pid)
         return connection
 
-    with journal.open("postgresql://", schema=postgres_url.rpartition("=")[2], connect=factory) as j:
+    with journal.open(with_schema("postgresql://", postgres_url.rpartition("=")[2]), connect=factory) as j:
         sql(postgres_url, "SELECT pg_terminate_backend(pid, 10000) FROM unnest(%s::integer[]) AS pid", backends)
         assert j.append("s", 1, op_id="1").position == 1
 
