@@ -122,7 +122,8 @@ def _check_reason(entry: OutboxRow, *, is_refused: bool) -> None:
 
 
 def _is_for_job(entry: OutboxRow) -> bool:
-    return bool(entry.handler) or entry.message is not None
+    handler, message = entry.reserved_2, entry.reserved_4
+    return bool(handler) or message is not None
 
 
 def check_is_event(entry: OutboxRow) -> None:
