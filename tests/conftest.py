@@ -20,7 +20,6 @@ pytest_plugins = [
     "tests.support.small_pages",
     "tests.support.incident",
     "tests.support.locations",
-    "tests.support.rc6",
 ]
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -47,7 +46,6 @@ OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
     "eager tasks",
-    "git history",
     "logrotate",
     "network file system",
     "pid namespaces",

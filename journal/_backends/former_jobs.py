@@ -16,8 +16,8 @@ from journal.errors import CorruptRecordError, UnsupportedFormatError
 
 FOUND: Final = "one that was used by App, which this version no longer has"
 _ADVICE: Final = (
-    "effect-journal 1.0.0rc6 still runs it. To move your events to this version, follow the steps in the changelog "
-    "under 1.0.0rc7"
+    "effect-journal 1.0.0rc6 still runs it. To move to this version, finish its jobs there, and copy its events "
+    "to a new journal with `import_events`"
 )
 
 

@@ -253,7 +253,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
         for index, line in enumerate(lines)
         if line["event"] in EVENTS.values() and not failed_reconcile.items() <= line.items()
     }
-    not_written = {"effect_reported_late", "submission_recorded", "tags_changed"}
+    not_written = {"effect_reported_late", "tags_changed"}
     assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
     assert run("audit", "logs", path, log).exit_code == 0
 

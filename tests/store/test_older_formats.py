@@ -25,7 +25,7 @@ from tests.support.releases import SCHEMA
 from tests.support.restores import Placed, Shop
 from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
 
-REFUSAL = "found format 7. This version cannot read or migrate an older format. The changelog names a build that can"
+REFUSAL = "found format 7. This version cannot read or migrate an older format. Open it with the version that wrote it"
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])

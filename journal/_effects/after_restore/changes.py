@@ -152,7 +152,7 @@ def _differences(
 def _not_allowed(restore: RestoredRow, event_position: int, found: list[Change]) -> list[Change]:
     # A call without an event has the position 0, so any such confirmation covers it.
     ignored = {kind for kind, through in restore.ignored_changes.items() if event_position <= through}
-    allowed = ignored.intersection(IGNORABLE)  # 1.0.0rc6 may have stored "command" too.
+    allowed = ignored.intersection(IGNORABLE)  # The format also allows "command", which is never safe to ignore.
     return [kind for kind in found if kind not in allowed]
 
 

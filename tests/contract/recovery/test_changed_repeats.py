@@ -292,15 +292,15 @@ def test_allowing_changes_through_a_harmless_one_stops_at_the_next(payroll: Payr
     assert (stop.position, payroll.paid) == (ann.position, ["cy", "bob"])
 
 
-def test_command_with_a_random_stream_stops_although_rc6_has_allowed_its_change(payroll: Payroll) -> None:
-    def allow_as_rc6_did(reader: _storage.Reader, _: object) -> _storage.Write:
+def test_command_with_a_random_stream_stops_although_a_stored_row_allows_its_change(payroll: Payroll) -> None:
+    def allow_changed_commands(reader: _storage.Reader, _: object) -> _storage.Write:
         restore = _storage.read_restored(reader)
         assert restore
         allowed = replace(restore, ignored_changes={"command": reader.head()})
         return _storage.Write(rows=[(_storage.RESTORED_KEY, _storage.encode(allowed))])
 
     def commit() -> Any:
-        yield _storage.Decision(allow_as_rc6_did)
+        yield _storage.Decision(allow_changed_commands)
 
     payroll.j.execute(pay_in_new_stream, "bob", key="may")
     payroll.lose_disk()

@@ -121,5 +121,5 @@ def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:
     files = [json.loads(file.read_text()) for file in (GOLDEN / "rows.json", *DATA.glob("*-rows.json"))]
     values = [value for rows in files for key, value in rows.items() if key > log_key(0).hex()]
     records = [decode_value(bytes.fromhex(value)) for value in values]
-    assert set(map(type, records)) == set(get_args(LogRecord)) - {SubmissionRecord}  # Only 1.0.0rc6 wrote that one.
+    assert set(map(type, records)) == set(get_args(LogRecord)) - {SubmissionRecord}  # That one is never written.
     assert set(map(type, filter(is_erased, records))) == {OperationRecord, *CONTENT_FIELDS}
