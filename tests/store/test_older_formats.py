@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 import journal
-from journal._format.records import CompactionRecord
+from journal._format.records import CompactionRecord, SubmissionRecord
 from journal._log.tag_declarations import DeclaredTag
 from journal._runtime.handle import is_postgres_url
 from journal._storage import CURSORS, META, RESTORED_KEY, digest
@@ -114,6 +114,19 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
 
         assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
         assert j.append("numbers", [1, False, 1], op_id="1").repeated
+
+
+@pytest.mark.slow
+def test_submission_record_is_verified_and_copied(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
+    with journal.open(new_journal_location()) as j:
+        j.append("orders", "book", op_id="1")
+        rows.commit(j, records=[SubmissionRecord("orders", 1, "1", at=0)])
+        j.append("orders", "pen", op_id="2")
+
+        j.backup(tmp_path / "backup")
+
+        assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
+        assert [event.data for event in j.read()] == ["book", "pen"]
 
 
 def test_writer_notices_an_upcast_that_a_required_tag_does_not_mark(

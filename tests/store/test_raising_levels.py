@@ -18,7 +18,7 @@ from journal.errors import CorruptRecordError, JournalBusyError, JournalFullErro
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError
 from tests.support.postgres import Cluster, sql, with_schema
-from tests.support.releases import RC6, Fixture
+from tests.support.releases import RC7, Fixture
 
 BECOME_EARLIER_RELEASE = """
 from journal._backends.lmdb import format, levels, owners, store
@@ -179,13 +179,27 @@ def test_raise_that_a_failover_has_lost_is_repeated_before_the_next_write(postgr
 
 
 @pytest.mark.postgres
+def test_role_that_does_not_own_the_schema_upgrades_a_journal_of_rc7_without_a_migration(
+    new_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    owner = with_schema(new_cluster().url, "journal")
+    Fixture(RC7, "defaults", "postgres").load(owner, tmp_path)
+    sql(owner, "CREATE ROLE service LOGIN PASSWORD 'secret'; CALL grant_access('service', 'writer')")
+
+    open_and_close(owner.replace("postgres@", "service:secret@"))
+
+    assert level_of(owner) == LEVEL
+
+
+@pytest.mark.postgres
 def test_role_that_does_not_own_the_schema_needs_the_routines_of_rc7(
     new_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     owner = with_schema(new_cluster().url, "journal")
     service = owner.replace("postgres@", "service:secret@")
-    Fixture(RC6, "defaults", "postgres").load(owner, tmp_path)
+    Fixture(RC7, "defaults", "postgres").load(owner, tmp_path)
     sql(owner, "CREATE ROLE service LOGIN PASSWORD 'secret'; CALL grant_access('service', 'writer')")
+    sql(owner, "UPDATE header SET schema_version = 7")  # Those routines couldn't raise the level.
 
     with pytest.raises(PermissionError, match="journal store migrate"):
         journal.open(service)

@@ -16,9 +16,9 @@ from tests.support import postgres
 
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 RELEASE_NAMES = sorted({archive.parent.name for archive in RELEASES.glob("v*/*.zip")})
-RC6 = "v1.0.0rc6-all"
-RC6_WITH_JOBS = "v1.0.0rc6-jobs"
-CONTINUED_RELEASES = [name for name in RELEASE_NAMES if name != RC6_WITH_JOBS]
+RC7 = "v1.0.0rc7-all"
+WITH_JOBS = "v1.0.0rc6-jobs"
+CONTINUED_RELEASES = [name for name in RELEASE_NAMES if name != WITH_JOBS]
 STORES = ("lmdb", "postgres")
 SCHEMA = "release_fixture"
 

@@ -17,13 +17,13 @@ from tests.support.cli import run, run_json
 from tests.support.network import pgbouncer
 from tests.support.postgres import Cluster, connect, sql, wait_for_row, with_schema
 from tests.support.provider import FileProvider
-from tests.support.releases import RC6, Fixture
+from tests.support.releases import RC7, Fixture
 from tests.support.threads import wait_until
 
 HASHES = {7: "acf85c734b733e96", 8: "f6e1da23d3c64798", 9: "d3e00995cddb6d7d"}
 """The hash of the SQL for each `ROUTINES_VERSION`. Never change the entry of a version that has been released."""
 
-RELEASED = Fixture(RC6, "defaults", "postgres")
+RELEASED = Fixture(RC7, "defaults", "postgres")
 
 OBJECTS = """
     SELECT oid::regprocedure::text AS name, proowner::regrole::text AS owner, proacl::text AS privileges,

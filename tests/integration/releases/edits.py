@@ -7,22 +7,20 @@ from typing import NamedTuple
 
 
 class Edit(NamedTuple):
-    """Replaces the only occurrence of `old` in a file of the program."""
+    """Replaces every occurrence of `old` in the program's files that match the pattern `files`. There must be one."""
 
-    file: str
+    files: str
     old: str
     new: str
 
 
 EDITS: dict[str, list[Edit]] = {
-    "v1.0.0rc6": [
-        # Its report lists the jobs of `App`, of which these journals have none.
-        Edit("main.py", "admin.jobs(limit=200).jobs", "[]"),
-        Edit("blocked.py", 'pause("consumer", ', "pause("),
-        Edit("blocked.py", 'resume("consumer", ', "resume("),
-    ],
-    "v1.0.0rc6-all": [
-        Edit("consumers.py", "Retry(attempts=", "Retry(stuck_after="),
-        Edit("skips.py", "Retry(attempts=", "Retry(stuck_after="),
+    "v1.0.0rc7-all": [
+        Edit("*.py", "Retry(attempts=", "Retry(stuck_after="),
+        Edit("*.py", "j.record(", "j.get_effect("),
+        Edit("*.py", ".skip_event(", ".park_event("),
+        Edit("*.py", ".skipped", ".parked"),
+        Edit("*.py", "skipped=", "position="),
+        Edit("service.py", "reader.wait(0)", "reader.drain()"),
     ],
 }

@@ -15,8 +15,8 @@ from tests.support import postgres
 from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, archive_path, fixtures_of
 
 TABLES = DATA_TABLES | INDEX_TABLES
-POSTGRES_TABLES = {"outbox", "held", "refused", "submissions", "late_outcomes", "pending_outcomes"}
-"""Only PostgreSQL has `enqueue`. In 1.0.0rc6, it was also the only store that recorded late outcomes."""
+POSTGRES_TABLES = {"outbox", "held", "refused"}
+"""Only PostgreSQL has `enqueue`."""
 
 MACHINE_PATH = re.compile(rb"/(?:tmp\w*|var|dev|home|root|Users|usr|opt|mnt|work)/[\w./-]*")
 BYTEA_LITERAL = re.compile(rb"'\\x([0-9a-f]+)'")
@@ -53,10 +53,11 @@ def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, r
         if url:
             postgres.sql(url, f"DROP SCHEMA {url.rpartition('=')[2]} CASCADE")
 
-    assert set(get_args(LogRecord)) - set(map(type, records)) == (set() if url else {SubmissionRecord})
-    phases = {record.phase for record in records if isinstance(record, StoredEffectEvent)}
-    assert set(Phase) - phases == (set() if url else {Phase.LATE})
-    assert set(TABLES.values()) - tables == (set() if url else POSTGRES_TABLES)
+    # No supported release writes a `SubmissionRecord`, so test_older_formats.py has to make one.
+    assert set(get_args(LogRecord)) - set(map(type, records)) == {SubmissionRecord}
+    assert {record.phase for record in records if isinstance(record, StoredEffectEvent)} == set(Phase)
+    unused_tables = {"submissions"} if url else {"submissions", *POSTGRES_TABLES}
+    assert set(TABLES.values()) - tables == unused_tables
 
 
 @pytest.mark.parametrize("release", RELEASE_NAMES)

@@ -14,7 +14,7 @@ from tests.integration.releases.edits import EDITS
 from tests.support import cli, models
 from tests.support.releases import (
     CONTINUED_RELEASES,
-    RC6,
+    RC7,
     RELEASE_NAMES,
     RELEASES,
     STORES,
@@ -25,10 +25,9 @@ from tests.support.releases import (
 )
 
 CHECKSUMS = {
-    "v1.0.0rc6": "e2f79be13cdf8035e134df8ba33458f4d8e2e29a5cb3ebb6f89da9c63479d5e4",
-    "v1.0.0rc6-all": "5561fe4b6dfa9aa70acc49770f3481c9606962ef5b80c04207f198bb62f4af62",
     "v1.0.0rc6-jobs": "b4089513db123a341d8a865fe22118f9393d394122014791591727c6379c2f45",
     "v1.0.0rc7": "816b0c958f5f2cd73dbd9d65b46875b363a9a145906ab07a0e2fdd06fff45414",
+    "v1.0.0rc7-all": "3eebf817d3f3cc05101fa7667862d81a3809839ea2980e0a4877b500cf844290",
 }
 
 FIXTURES = [
@@ -44,7 +43,7 @@ LOG_NAMES = ("json.log", "console.log", "key-value.log", "logfmt.log", "plain.lo
 
 @pytest.fixture(params=[pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def backed_up(request: pytest.FixtureRequest) -> Fixture:
-    return Fixture(RC6, "backed_up", request.param)
+    return Fixture(RC7, "backed_up", request.param)
 
 
 def new_location(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> str:
@@ -63,9 +62,10 @@ def unpack_logs(fixture: Fixture, work: Path) -> list[Path]:
 def edited_program(release: str, directory: Path) -> Path:
     shutil.copytree(RELEASES / release / "program", directory)
     for edit in EDITS.get(release, []):
-        source = (directory / edit.file).read_text()
-        assert source.count(edit.old) == 1, edit
-        (directory / edit.file).write_text(source.replace(edit.old, edit.new))
+        files = [file for file in directory.glob(edit.files) if edit.old in file.read_text()]
+        assert files, edit
+        for file in files:
+            file.write_text(file.read_text().replace(edit.old, edit.new))
     return directory
 
 
@@ -76,6 +76,19 @@ def requests_in(record: bytes) -> list[Any]:
 def run_command(*arguments: str) -> None:
     result = cli.run(*arguments)
     assert result.exit_code == 0, result.output
+
+
+def restore_kept_backup(fixture: Fixture, log_name: str, location: str, work: Path) -> Path:
+    """Restore the backup that the program has kept, put the provider's record in `work`, and return the old log."""
+    (work / "provider.jsonl").write_bytes(fixture.read("provider.jsonl"))
+    backup = work / "backup"
+    backup.mkdir()
+    (backup / "data.mdb").write_bytes(fixture.read("backup.mdb"))
+    run_command("store", "restore", str(backup), location)
+
+    log = work / "old.log"
+    log.write_bytes(fixture.read(log_name))
+    return log
 
 
 @pytest.mark.parametrize("fixture", FIXTURES)
@@ -107,7 +120,7 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
 def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day_ago(
     store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    fixture = Fixture(RC6, "unfinished", store)
+    fixture = Fixture(RC7, "unfinished", store)
     location = new_location(fixture, tmp_path, request)
     fixture.load(location, tmp_path)
     program = edited_program(fixture.release, tmp_path / "program")
@@ -128,7 +141,7 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
 def test_unsent_intent_that_a_release_committed_with_the_previous_event_runs_once(
     store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    fixture = Fixture(RC6, "forgotten", store)
+    fixture = Fixture(RC7, "forgotten", store)
     location = new_location(fixture, tmp_path, request)
     fixture.load(location, tmp_path)
     # A kill just before the last request would have left the same journal.
@@ -151,13 +164,9 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
     backed_up: Fixture, log_name: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     location = new_location(backed_up, tmp_path, request)
-    log, backup, provider = tmp_path / "old.log", tmp_path / "backup", tmp_path / "provider.jsonl"
-    log.write_bytes(backed_up.read(log_name))
-    provider.write_bytes(backed_up.read("provider.jsonl"))
-    backup.mkdir()
-    (backup / "data.mdb").write_bytes(backed_up.read("backup.mdb"))
+    log = restore_kept_backup(backed_up, log_name, location, tmp_path)
+    provider = tmp_path / "provider.jsonl"
 
-    run_command("store", "restore", str(backup), location)
     *losses, _ = cli.run_json("store", "confirm-restored", location, "--logs", log, "--dry-run")
     assert [loss["lost"] for loss in losses] == ["event", "event"]
 
@@ -169,6 +178,22 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
     run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
 
     assert requests_in(provider.read_bytes()) == requests_in(backed_up.read("provider-finished.jsonl"))
+
+
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def test_restore_repeats_no_effect_of_a_timer_or_a_handled_failure_that_a_release_has_logged(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture(RC7, "lost_records", store)
+    location = new_location(fixture, tmp_path, request)
+    log = restore_kept_backup(fixture, "old.log", location, tmp_path)
+
+    run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
+    run_command("store", "release", location, "--give-up", "--reason", "the program repeats them")
+    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+
+    requests = requests_in((tmp_path / "provider.jsonl").read_bytes())
+    assert requests == requests_in(fixture.read("provider-finished.jsonl"))
 
 
 def test_logs_of_a_release_pass_the_audit_before_and_after_this_version_adds_lines(

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from tests.support import postgres
-from tests.support.releases import RC6_WITH_JOBS, RELEASES, SCHEMA, STORES, Fixture, checksum, run_program
+from tests.support.releases import RELEASES, SCHEMA, STORES, WITH_JOBS, Fixture, checksum, run_program
 
 
 def write(fixture: Fixture, server: str, work: Path) -> None:
@@ -32,7 +32,7 @@ def write(fixture: Fixture, server: str, work: Path) -> None:
         dump = postgres.run("pg_dump", "--rows-per-insert=1000", "--no-owner", "--schema", SCHEMA, server)
         fixture.write("dump.sql", re.sub(r"(?m)^\\.*\n", "", dump).encode())  # without the commands of psql
 
-    if fixture.release != RC6_WITH_JOBS:  # No later version can finish these.
+    if fixture.release != WITH_JOBS:  # No later version can finish these.
         run_program(program, "finish", fixture.name, location, work)
         fixture.write("provider-finished.jsonl", (work / "provider.jsonl").read_bytes())
         fixture.write("report.json", (work / "report.json").read_bytes())

@@ -27,7 +27,7 @@ from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import flip, read_rows, write_rows
 from tests.support.stubs import Boom, RecordingLogger
 
-RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc6/lmdb.zip"
+RELEASE = Path(__file__).parents[2] / "integration/releases/v1.0.0rc7/lmdb.zip"
 NEW_KEYS = [f"{letter}-new" for letter in "amz"]
 
 

@@ -10,14 +10,14 @@ import journal
 from journal.admin import Admin
 from journal.errors import UnsupportedFormatError
 from tests.support import cli, postgres
-from tests.support.releases import RC6_WITH_JOBS, STORES, Fixture, fixtures_of
+from tests.support.releases import STORES, WITH_JOBS, Fixture, fixtures_of
 
 REFUSAL = r"App.*1\.0\.0rc6"
-ONLY_IN_OUTBOX = Fixture(RC6_WITH_JOBS, "outbox", "postgres")
+ONLY_IN_OUTBOX = Fixture(WITH_JOBS, "outbox", "postgres")
 REFUSED = [
     pytest.param(fixture, id=f"{fixture.name}-{store}", marks=getattr(pytest.mark, store))
     for store in STORES
-    for fixture in fixtures_of(RC6_WITH_JOBS, store)
+    for fixture in fixtures_of(WITH_JOBS, store)
     if fixture != ONLY_IN_OUTBOX
 ]
 
@@ -87,7 +87,7 @@ def test_backup_is_refused_and_nothing_is_restored(fixture: Fixture, location: s
 @pytest.mark.parametrize("lossless", [False, True])
 def test_mirror_is_refused_and_nothing_is_restored(tmp_path: Path, lossless: bool) -> None:
     mirror = tmp_path / "mirror"
-    Fixture(RC6_WITH_JOBS, "mirror", "lmdb").unpack_mirror(mirror)
+    Fixture(WITH_JOBS, "mirror", "lmdb").unpack_mirror(mirror)
     before = contents(mirror)
 
     with pytest.raises(UnsupportedFormatError, match=REFUSAL):

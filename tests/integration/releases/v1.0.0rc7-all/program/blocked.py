@@ -45,7 +45,7 @@ def start():
         until(lambda: len(waiting(j)) == 2)
 
     admin = Admin(j)
-    admin.pause("consumer", "wages", **OPERATOR)
+    admin.pause("wages", **OPERATOR)
     for stream in ("cy request-lost", "dan declined"):
         key = events[stream, "first"].effect_key("pay")
         admin.resolve(key, journal.NotPerformed("it was not paid"), resend=True, **OPERATOR)
@@ -55,7 +55,7 @@ def start():
 def finish():
     with journal.open(LOCATION, grace=0, **OPTIONS) as j:
         seen = {"waiting": waiting(j), "stop": j.recover("wages", intents=intents).stopped.reason}
-        Admin(j).resume("consumer", "wages", **OPERATOR)
+        Admin(j).resume("wages", **OPERATOR)
         last = [j.append(stream, {}, op_id="third") for stream in STREAMS if stream != "bob"]
         with consumer(j):
             j.wait_for_cursor("wages", last[-1].position)
