@@ -21,11 +21,15 @@ from journal._support import system
 HAS_FORK: Final[bool] = sys.platform != "win32"
 
 
+def has_sigterm_handler() -> bool:
+    """Return whether this process handles `SIGTERM`, rather than ignoring it or ending at once."""
+    return signal.getsignal(signal.SIGTERM) not in (signal.SIG_DFL, signal.SIG_IGN)
+
+
 def request_exit() -> None:
     """Send this process `SIGTERM`, or `SIGINT` if only that has a handler, so that its running work can finish."""
-    lacks_handler = signal.getsignal(signal.SIGTERM) in (signal.SIG_DFL, signal.SIG_IGN)
     can_interrupt = callable(signal.getsignal(signal.SIGINT))
-    number = signal.SIGINT if lacks_handler and can_interrupt else signal.SIGTERM
+    number = signal.SIGINT if can_interrupt and not has_sigterm_handler() else signal.SIGTERM
     if sys.platform == "win32":  # There, `os.kill` would end the process without calling a handler.
         signal.raise_signal(number)
     else:  # Unlike `raise_signal`, this wakes the main thread.

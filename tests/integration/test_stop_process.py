@@ -1,4 +1,4 @@
-"""`stop_process=True` in a script. The tests of the guides cover uvicorn and gunicorn."""
+"""`stop_process` in a script. The tests of the guides cover uvicorn and gunicorn, and `servers` has other hosts."""
 
 import signal
 import subprocess
@@ -62,9 +62,9 @@ def signals(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return sent
 
 
-@pytest.mark.parametrize("stop_process, expected", [(True, [signal.SIGTERM]), (False, [])])
+@pytest.mark.parametrize("stop_process, expected", [(None, [signal.SIGTERM]), (True, [signal.SIGTERM]), (False, [])])
 def test_two_projections_that_end_send_at_most_one_signal(
-    signals: list[int], stop_process: bool, expected: list[int]
+    signals: list[int], stop_process: bool | None, expected: list[int]
 ) -> None:
     def serve(j: journal.Journal) -> None:
         with (
@@ -79,6 +79,23 @@ def test_two_projections_that_end_send_at_most_one_signal(
         serve(j)
 
     assert signals == expected
+
+
+@pytest.mark.parametrize("disposition", [signal.SIG_DFL, signal.SIG_IGN])
+def test_by_default_no_signal_is_sent_if_sigterm_has_no_handler(
+    signals: list[int], monkeypatch: pytest.MonkeyPatch, disposition: signal.Handlers
+) -> None:
+    monkeypatch.setattr("signal.getsignal", {signal.SIGTERM: disposition, signal.SIGINT: print}.get)
+
+    with journal.open(":memory:") as j:
+        j.append("orders", {}, op_id="7")
+        with (
+            pytest.raises(SystemExit),
+            j.projection("sales", apply=lambda _: sys.exit(), checkpoint=lambda: 0) as sales,
+        ):
+            wait_until(sales.done)
+
+    assert signals == []
 
 
 def test_consumer_that_fails_at_its_start_sends_no_signal(signals: list[int]) -> None:

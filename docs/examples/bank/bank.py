@@ -137,9 +137,8 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
             intents=mails,
             start="beginning",
             concurrency=8,
-            stop_process=True,
         ),
-        statements.running(j, stop_process=True),
+        statements.running(j),
     ):
         api.state.journal = j
         yield

@@ -61,7 +61,7 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
         events=Event | AuditDue,
     ) as j:
         schedule_audit(j)
-        consumer = partial(j.consumer, start="beginning", stop_process=True)
+        consumer = partial(j.consumer, start="beginning")
         # With two consumers, an outage of the mail server can't delay a charge.
         with (
             consumer(

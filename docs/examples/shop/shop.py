@@ -90,7 +90,6 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
             intents=partial(intents, j),
             start="beginning",
             concurrency=8,
-            stop_process=True,
         ),
     ):
         api.state.journal = j

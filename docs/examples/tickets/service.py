@@ -32,9 +32,8 @@ async def running(j: AsyncJournal) -> AsyncGenerator[None]:
         intents=partial(intents, j),
         start="beginning",
         concurrency=16,
-        stop_process=True,
     )
-    async with consumer, sales.running(j, stop_process=True):
+    async with consumer, sales.running(j):
         yield
 
 
